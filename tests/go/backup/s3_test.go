@@ -86,14 +86,14 @@ type unreliable struct {
 	proxy                            *httputil.ReverseProxy
 	requests, laterPages, parts, bad atomic.Int64
 	merged, deletions                atomic.Int64
-	// spoilsSignatures makes the server reject every request.
-	spoilsSignatures atomic.Bool
+	// spoilsSignatures makes the server reject every request, except listings while sparesListings is set.
+	spoilsSignatures, sparesListings atomic.Bool
 }
 
 func (u *unreliable) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
 	switch {
-	case u.spoilsSignatures.Load():
+	case u.spoilsSignatures.Load() && !(u.sparesListings.Load() && query.Has("list-type")):
 		r.URL.RawQuery += "&unsigned=1"
 	case query.Has("list-type"):
 		query.Set("max-keys", "2")
@@ -135,6 +135,8 @@ func TestThreeMembersBackUpToAnUnreliableS3OverTLS(t *testing.T) {
 	faults := &unreliable{proxy: httputil.NewSingleHostReverseProxy(startSeaweed(t))}
 	faults.proxy.ErrorLog = log.New(io.Discard, "", 0)
 	faults.spoilsSignatures.Store(true)
+	// Empty members bootstrap only after they have found the archive empty.
+	faults.sparesListings.Store(true)
 	authority, front := h.NewAuthority(t, "s3"), httptest.NewUnstartedServer(faults)
 	front.TLS, front.Config.ErrorLog = authority.Issue(t, "s3").Server(), faults.proxy.ErrorLog
 	front.StartTLS()
@@ -143,6 +145,7 @@ func TestThreeMembersBackUpToAnUnreliableS3OverTLS(t *testing.T) {
 	kinds := []h.Options{{Bin: rusd.server}, {Bin: rusd.server}, {Bin: rusd.server}}
 	c := h.Need(h.StartCluster(kinds, "--backup-interval=100ms", "--backup-url="+archive, "--bcrypt-cost=4"))(t)
 	t.Cleanup(c.Close)
+	faults.sparesListings.Store(false)
 	h.Check(t, c.Lead(c.Members[0]))
 
 	// The cluster serves although the store rejects its credentials.

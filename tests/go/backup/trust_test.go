@@ -80,16 +80,18 @@ func TestAProofSaysWhatItHasVerified(t *testing.T) {
 
 func TestAClusterThatLostItsDataTakesTheArchiveOnlyByCommand(t *testing.T) {
 	t.Parallel()
-	url := "file://" + t.TempDir()
-	m := rusd.start(t, t.TempDir(), quickBackup, "--backup-url="+url).secure(t)
+	dir, url := t.TempDir(), "file://"+t.TempDir()
+	m := rusd.start(t, dir, quickBackup, "--backup-url="+url).secure(t)
 	h.Need(m.Client.Put(m.Ctx, "k", "precious"))(t)
 	m.backUp(t, 0, "timeline 1")
 	m.Kill()
 	h.Check(t, os.RemoveAll(m.DataDir()))
-	h.Check(t, m.Respawn())
 
-	m = connect(t, m.Server, "root").secure(t)
+	// With the archive's URL, an empty member would wait.
+	m = rusd.start(t, dir)
 	h.Need(m.Client.Put(m.Ctx, "k", "new"))(t)
+	m.Kill()
+	m = rusd.start(t, dir, quickBackup, "--backup-url="+url).secure(t)
 	m.awaitFinding(t, "this cluster has no backup")
 	m.backUp(t, 2, "rusdutl backup restore")
 	equal(t, "the archived key", archived(t, url, "k"), "k\nprecious\n")
