@@ -33,6 +33,7 @@ use crate::api::stalls::Stalls;
 use crate::api::{Api, Context, context};
 use crate::config::RaftLog;
 use crate::disk::{self, DataDir, Disk, DiskError, PromiseMarker, Unstarted};
+use crate::peer::credential::Credential;
 use crate::peer::{self, PeerServer};
 use crate::rpc::Grpc;
 use crate::tls::Connector;
@@ -78,7 +79,7 @@ pub enum NodeError {
     /// The log and the store do not fit together.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// The keys for tokens are of no use.
+    /// The keys for tokens or for peers are of no use.
     #[error("{0}")]
     Credentials(String),
     /// The system gives no more threads.
@@ -172,8 +173,14 @@ impl Node {
         } = parts;
         let auth = auth::AuthParts::load(auth).map_err(NodeError::Credentials)?;
         // No start has begun while the state is fetched, and nobody asks which it is.
-        let introduce =
-            |own| peering::introduction(&peers, &requests, own, Default::default(), &connector);
+        let introduce = |own, key| {
+            peering::introduction(
+                &peers,
+                &requests,
+                (own, Default::default(), key),
+                &connector,
+            )
+        };
         let segment_bytes = log.segment_bytes;
         let (mut disk, listed, previous) =
             open_disk(log, bootstrap, disk, data_dir, &connector, introduce).await?;
@@ -181,14 +188,19 @@ impl Node {
         (actors.vetting.incarnation, actors.vetting.previous) = (disk.incarnation, previous);
         let (identity, engines) = (disk.identity, disk.setup.engines.clone());
         let files = Files::hold(data_dir, &disk.log, &engines, segment_bytes)?;
-        let (start, has_grown) = ((identity, disk.incarnation, previous), disk.has_grown);
+        let (key, has_grown) = (credential(identity, &disk.private_key)?, disk.has_grown);
+        let own = (identity, disk.incarnation, key.clone());
+        let start = (
+            peering::introduction(&peers, &requests, own, &connector),
+            previous,
+        );
         let intent = disk.machine.intent_view();
         crate::process_metrics::show(facts, identity.member);
         let (threads, clock) = (Threads::start()?, Clock::start());
         let participation = supervision::participation(&disk, &requests, clock);
         let marker = PromiseMarker::open(data_dir, actors.raft.read_lease)?;
         let backup = backup::prepare(backup, &disk, data_dir);
-        let actors = Unlinked::start(actors, auth, disk, &threads, clock, &marker)?;
+        let actors = Unlinked::start(actors, auth, (disk, key), &threads, clock, &marker)?;
         let backup = backup.start(&actors, &threads, clock)?;
         let monitor = DiskMonitor::start(files, &engines, identity.member, &actors)?;
         let (ends, exit) = supervision::link(&actors, participation, &requests, &monitor.budget);
@@ -200,7 +212,7 @@ impl Node {
         let stops = backup.with_stops(graph.stops());
         let compactor = graph.compactor.configure.clone();
         let (peers, links, store) = ((peers, listed), (&graph, ends), (data_dir, engines));
-        let peering = Peering::start(peers, &requests, start, &connector, links, clock, store);
+        let peering = Peering::start(peers, &requests, start, links, clock, store);
         backup.connect(&peering.peers);
         let beside = (&monitor, &backup);
         let (api, joined) = api(requests, identity, graph, clock, &peering, beside)?;
@@ -316,7 +328,7 @@ async fn open_disk(
     mut settings: disk::Settings,
     data_dir: &DataDir,
     connector: &Connector,
-    introduce: impl FnOnce(Identity) -> peer::Identity,
+    introduce: impl FnOnce(Identity, Arc<Credential>) -> peer::Identity,
 ) -> Result<(Disk, Vec<MemberJson>, Option<rusd_proto::Incarnation>), NodeError> {
     let mut log = disk::open_log(config.clone(), settings.log_compression, data_dir)?;
     // As in etcd, the flag does nothing without data.
@@ -348,7 +360,10 @@ async fn open_disk(
                 let adopted = log.adopt_lineage(source, index, term);
                 adopted.unwrap_or_else(|error| rusd_messages::fatal("writing the log", &error))
             };
-            peer::snapshot::rescue_for(&introduce(identity), &damaged, &adopt).await?;
+            // A log of release 1.3.0 has no key yet. Peers find a temporary one at this member's URL.
+            let key = credential(identity, &log.private_key().unwrap_or_else(rand::random))?;
+            bootstrap.gate.port.show_key(key.clone());
+            peer::snapshot::rescue_for(&introduce(identity, key), &damaged, &adopt).await?;
             Unstarted::open(settings.clone(), data_dir, log, identity)?
         }
         opened => opened?,
@@ -364,6 +379,11 @@ async fn open_disk(
         passed.await.map_err(BootstrapError::from)?;
     }
     Ok((opened.begin(data_dir)?, listed, previous))
+}
+
+fn credential(own: Identity, private_key: &[u8; 32]) -> Result<Arc<Credential>, NodeError> {
+    let credential = Credential::new(own.cluster, own.member, private_key);
+    credential.map(Arc::new).map_err(NodeError::Credentials)
 }
 
 /// The read makes sure that the applied index covers this start, also if that came in a snapshot.

@@ -361,6 +361,10 @@ fn requests_of_members() -> Vec<InternalRaftRequest> {
                     client_urls: vec!["http://a:1".to_owned()],
                 }),
                 incarnation: Some(membershippb::Incarnation { number: 2, mark: 3 }),
+                pin: Some(membershippb::Pin {
+                    key: vec![7; 32].into(),
+                    introductions: vec![Default::default()],
+                }),
             }),
             ..none()
         },

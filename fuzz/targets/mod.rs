@@ -20,6 +20,7 @@
 //! | `window` | what a client sends, and the server's window updates | unchanged; valid updates; no window is lost |
 //! | `certificates` | certificates, bundles, revocation lists | nothing is vouched for that was not signed |
 //! | `peer_pages` | the state of another member | verified and staged, or refused |
+//! | `peer_headers` | peers' keys, proofs, introductions and pins | only signed values are accepted |
 //! | `peer_stream` | what another member sends on a stream | the same messages however it is cut, or dropped |
 //! | `discovery` | answers of the DNS and of a discovery service | a cluster that this member is in, or refused |
 //! | `console_values` | stored values that the console shows | valid JSON if decoded; a diff that counts its lines |
@@ -68,6 +69,7 @@ pub mod log_records;
 pub mod mutate;
 pub mod partition;
 pub mod parts;
+pub mod peer_headers;
 pub mod peer_pages;
 pub mod peer_stream;
 pub mod requests;
@@ -100,7 +102,7 @@ pub struct Target {
 }
 
 /// All of them.
-pub const ALL: [Target; 28] = [
+pub const ALL: [Target; 29] = [
     log_directory::TARGET,
     log_records::TARGET,
     data_directory::TARGET,
@@ -121,6 +123,7 @@ pub const ALL: [Target; 28] = [
     window::TARGET,
     certificates::TARGET,
     peer_pages::TARGET,
+    peer_headers::TARGET,
     peer_stream::TARGET,
     discovery::TARGET,
     console_values::TARGET,

@@ -13,7 +13,7 @@ const MARKER: &str = "rusd:admission";
 /// The number of `cluster_member_attr_set`.
 const PUBLICATION_FIELD: u32 = 1301;
 
-/// The entry that admits `process`. It keeps the member's attributes.
+/// The entry that admits `process`. It keeps the member's attributes and its pin.
 pub fn encode(member: &Member, process: Incarnation) -> Bytes {
     let request = InternalRaftRequest {
         header: Some(RequestHeader {
@@ -27,6 +27,7 @@ pub fn encode(member: &Member, process: Incarnation) -> Bytes {
                 client_urls: member.client_ur_ls.clone(),
             }),
             incarnation: Some(process),
+            pin: None,
         }),
         ..InternalRaftRequest::default()
     };

@@ -28,6 +28,7 @@ pub mod lease_internal;
 pub mod loggable;
 pub mod member_json;
 pub mod odd_entry;
+mod pin;
 pub mod prefixes;
 pub mod release;
 pub mod request;

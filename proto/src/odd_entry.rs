@@ -148,6 +148,7 @@ fn of_v2_put(old: V2Request) -> Option<InternalRaftRequest> {
         member_id: id,
         member_attributes: Some(Attributes { name, client_urls }),
         incarnation: None,
+        pin: None,
     });
     Some(request)
 }

@@ -127,6 +127,8 @@ pub(crate) struct Disk {
     pub(crate) identity: Identity,
     /// This start of the member.
     pub(crate) incarnation: Incarnation,
+    /// Signs the member's requests to its peers.
+    pub(crate) private_key: [u8; 32],
     /// The state that was found.
     pub(crate) machine: StateMachine,
     /// The storage engine, to be written to.
@@ -215,6 +217,7 @@ impl Unstarted {
             engines.tidy()?;
         }
         let incarnation = begin(data_dir, &engines, &mut log, applied, checkpoint_interval)?;
+        let private_key = log.private_key_or(rand::random())?;
         identity::record(&data_dir.store, &log, machine.members());
         restore::note_started(&data_dir.store);
         data_dir.note_started(&log);
@@ -232,6 +235,7 @@ impl Unstarted {
         Ok(Disk {
             identity,
             incarnation,
+            private_key,
             has_grown: has_grown(bootstrap_defrag_threshold_bytes, reclaimable_bytes),
             setup: EngineSetup {
                 checkpoints: checkpoint_policy(checkpoint_interval, &log),

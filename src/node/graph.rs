@@ -18,6 +18,7 @@ use rusd_messages::cells::connections::Connections;
 use rusd_messages::cells::outbox::Outbox;
 use rusd_messages::consistency::Collect;
 use rusd_messages::members::MembersChanged;
+use rusd_messages::peer_keys::Pinner;
 use rusd_messages::reader::Read;
 use rusd_messages::ticker::StartTicking;
 use rusd_messages::{Clock, Delivery, MemberId, Pending, Port, Proposer, RaftStatus, Reply, Stop};
@@ -123,7 +124,7 @@ impl Unlinked {
     pub fn start(
         parts: ActorParts,
         auth: AuthParts,
-        disk: Disk,
+        (disk, pinner): (Disk, Arc<dyn Pinner>),
         threads: &Threads,
         clock: Clock,
         marker: &PromiseMarker,
@@ -174,7 +175,7 @@ impl Unlinked {
             consistency: consistency::start(&threads.timers, checker),
             members: members::start(
                 &threads.timers,
-                members_config(members, member, incarnation),
+                members_config(members, member, incarnation, pinner),
                 joined_reply,
             ),
             read: readers::spawn_reader_pool(Pools::of_process().readers(reader_threads))?,
@@ -397,6 +398,7 @@ fn members_config(
     parts: MembersParts,
     member: MemberId,
     incarnation: Incarnation,
+    pinner: Arc<dyn Pinner>,
 ) -> MembersConfig {
     let MembersParts {
         name,
@@ -409,6 +411,7 @@ fn members_config(
         name,
         client_urls,
         incarnation,
+        pinner,
         cluster_version,
     }
 }

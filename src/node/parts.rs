@@ -69,6 +69,8 @@ pub(crate) struct NodeParts {
 pub(super) struct PeerParts {
     /// Where others reach this one.
     pub(super) urls: Vec<String>,
+    /// The other members' URLs in `--initial-cluster`.
+    pub(super) initial_urls: Vec<config::EtcdUrl>,
     /// Whether members of etcd are taken for members.
     pub(super) takes_etcd: bool,
     /// As whom it comes to their client ports.
@@ -306,6 +308,10 @@ fn peer_parts(
 ) -> PeerParts {
     PeerParts {
         urls: cluster.own_peer_urls(name).to_strings(),
+        initial_urls: (cluster.initial.members().filter(|it| it.0 != name))
+            .flat_map(|it| it.1)
+            .cloned()
+            .collect(),
         takes_etcd: gates.enabled(Gate::MixedCluster),
         visitor: Visitor {
             security: tls.client.clone(),

@@ -5,9 +5,10 @@ use super::parts::{PeerParts, RequestParts};
 use super::supervision::PeerEnds;
 use crate::api::Api;
 use crate::disk::DataDir;
+use crate::peer::credential::Credential;
 use crate::peer::mixed::Agreement;
 use crate::peer::snapshot::{self, Pins, Receiver};
-use crate::peer::{self, PeerServer, Peers, Shared, Vetting};
+use crate::peer::{self, Listing, PeerServer, Peers, Shared, Vetting};
 use crate::tls::Connector;
 use rusd_messages::consistency::Collect;
 use rusd_messages::peers::AskLeader;
@@ -49,14 +50,14 @@ pub fn dial_timeout(requests: &RequestParts) -> Duration {
 pub fn introduction(
     parts: &PeerParts,
     requests: &RequestParts,
-    identity: Identity,
-    incarnation: Incarnation,
+    (identity, incarnation, credential): (Identity, Incarnation, Arc<Credential>),
     connector: &Connector,
 ) -> peer::Identity {
     peer::Identity {
         cluster: identity.cluster,
         member: identity.member,
         incarnation,
+        credential,
         version: requests.version.to_string(),
         peer_urls: parts.urls.join(","),
         takes_etcd: parts.takes_etcd,
@@ -71,21 +72,14 @@ impl Peering {
     pub fn start(
         (parts, listed): (PeerParts, Vec<MemberJson>),
         requests: &RequestParts,
-        (identity, incarnation, previous): (Identity, Incarnation, Option<Incarnation>),
-        connector: &Connector,
+        (identity, previous): (peer::Identity, Option<Incarnation>),
         (graph, ends): (&Graph, PeerEnds),
         clock: Clock,
         (data_dir, engines): (&DataDir, Arc<EngineDir>),
     ) -> Self {
-        let identity = Arc::new(introduction(
-            &parts,
-            requests,
-            identity,
-            incarnation,
-            connector,
-        ));
         let PeerParts {
             urls: _,
+            initial_urls,
             takes_etcd: _,
             visitor: _,
             compares_at_start,
@@ -95,7 +89,7 @@ impl Peering {
         } = parts;
         graph.connections.set_history(history);
         let shared = Shared {
-            identity,
+            identity: Arc::new(identity),
             published: graph.publications.published.clone(),
             step: graph.raft.step.clone(),
             report: graph.raft.peer.clone(),
@@ -112,7 +106,8 @@ impl Peering {
             &token,
             previous,
         );
-        let peers = supervised_peers(shared, vetting, listed, compressed_prefixes, graph, ends);
+        let listing = Listing::new(initial_urls, listed);
+        let peers = supervised_peers(shared, vetting, listing, compressed_prefixes, graph, ends);
         let store: Arc<Path> = data_dir.store.as_path().into();
         peers
             .clone()
@@ -162,7 +157,7 @@ impl Peering {
 fn supervised_peers(
     shared: Shared,
     vetting: Vetting,
-    listed: Vec<MemberJson>,
+    listing: Listing,
     compressed_prefixes: Vec<String>,
     graph: &Graph,
     ends: PeerEnds,
@@ -171,7 +166,7 @@ fn supervised_peers(
         verdicts,
         polls,
         removed,
-        was_forced,
+        former,
         modes,
         notices: (heard, outgoing),
     } = ends;
@@ -182,10 +177,10 @@ fn supervised_peers(
     let peers = Peers::new(shared, graph.outbox.clone())
         .reading_on(graph.raft_runtime.clone())
         .compressing(compressed_prefixes)
-        .listing(listed)
+        .listing(listing)
         .vetted_by(vetting)
         .reporting_to(verdicts)
-        .forced(was_forced)
+        .forced(former)
         .gated_by(modes)
         .taking_lease_times(graph.lease_times.clone())
         .notifying(heard);

@@ -26,7 +26,8 @@ pub struct PeerEnds {
     pub polls: flume::Receiver<Delivery<FormerPeer>>,
     /// Resolves when this member learns of its removal.
     pub removed: Pending<()>,
-    pub was_forced: bool,
+    /// The members that this one has forced out.
+    pub former: Vec<FormerPeer>,
     pub modes: Arc<ModeGate>,
     /// Takes the notices that arrive, and yields those to send.
     pub notices: (Port<Notice>, flume::Receiver<Delivery<Notice>>),
@@ -92,7 +93,7 @@ pub fn link(
         modes: Box::new(mode_facts),
     };
     let ends = PeerEnds {
-        was_forced: participation.was_forced(),
+        former: participation.config().former_peers.clone(),
         notices: prioritize(actors, member, requests),
         verdicts: actors.members.supervise(participation, links),
         polls,

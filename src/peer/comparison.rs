@@ -9,7 +9,6 @@
 //!
 //! The digest is rusd's own, and asked of members that showed that they know it (PP-83).
 
-use super::dial::{self, HASH_TIMEOUT};
 use super::peers::Peers;
 use super::remote::Remote;
 use crate::api::{Caller, Context};
@@ -158,16 +157,14 @@ impl Comparison<'_> {
 
     /// The hash of one member, if it covers what this member's own covers.
     async fn hash_of(&self, member: MemberId, own: Hashed) -> Option<u32> {
-        let url = self.peers.remote(member)?.url()?;
-        let connector = &self.peers.shared().identity.connector;
+        let remote = self.peers.remote(member)?;
         let ask = async |revision| {
             let request = HashRequest {
                 revision,
                 kept: false,
             };
             let request = serde_json::to_vec(&request).ok()?.into();
-            let answer = dial::get(connector, &url, HASH_PATH, request, HASH_TIMEOUT).await;
-            serde_json::from_slice::<HashResponse>(&answer.ok()?.2)
+            serde_json::from_slice::<HashResponse>(&remote.ask_hash(request).await.ok()?)
                 .ok()?
                 .at(revision)
                 .beside(&own)

@@ -3,8 +3,8 @@
 //! A rusd member reports its own facts. Of any other member, the peer port gives the version and the hash, and
 //! `/metrics` on its client port gives the rest if that can be read.
 
-use super::comparison::{HASH_PATH, HashRequest, HashResponse};
-use super::dial::{self, DialError, HASH_TIMEOUT};
+use super::comparison::{HashRequest, HashResponse};
+use super::dial::{self, DialError};
 use super::neighbours::Versions;
 use super::peers::Peers;
 use super::remote::Remote;
@@ -87,6 +87,10 @@ impl Observe for Peers {
 
     fn peer_faults(&self) -> Vec<(String, PeerFault)> {
         self.faults()
+    }
+
+    fn unsigned_members(&self) -> Vec<u64> {
+        self.open_names().iter().map(|it| it.0).collect()
     }
 
     fn undialable(&self) -> BoxFuture<'_, Vec<u64>> {
@@ -306,13 +310,10 @@ impl Round<'_> {
             let own = context.hash_at(&Caller::member(), revision).await;
             own.map_err(reason)?.into()
         } else {
-            let url = self.peers.remote(member).and_then(|it| it.url());
-            let url = url.ok_or("it has no peer URL")?;
+            let remote = self.peers.remote(member).ok_or("it has no peer URL")?;
             let kept = false;
             let request = serde_json::to_vec(&HashRequest { revision, kept }).map_err(reason)?;
-            let connector = &self.peers.shared().identity.connector;
-            let response = dial::get(connector, &url, HASH_PATH, request.into(), HASH_TIMEOUT);
-            let (_, _, body) = response.await.map_err(reason)?;
+            let body = remote.ask_hash(request.into()).await.map_err(reason)?;
             let response = serde_json::from_slice::<HashResponse>(&body);
             response.map_err(|_| dial::reason(&body))?.at(revision)
         };

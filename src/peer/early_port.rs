@@ -4,6 +4,7 @@
 //! header and list their members. A process whose member does not run yet responds at once, with its standing in the
 //! same header.
 
+use super::credential::Credential;
 use super::join::{self, Found};
 use super::responses::PeerBody;
 use super::{dial, greeting, handshake, position};
@@ -16,7 +17,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
 use rusd_messages::start_gate::{Answer, CALLERS_MAX, Running};
 use rusd_messages::{ClusterId, MemberId};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 const HEADER: HeaderName = HeaderName::from_static("x-rusd-start");
@@ -58,6 +59,11 @@ fn parse_standing(text: &str) -> Option<Answer> {
     })
 }
 
+/// Makes a process whose member does not run yet respond to a request at once.
+pub(super) fn ask_at_once(headers: &mut HeaderMap) {
+    headers.insert(HEADER, HeaderValue::from_static("key"));
+}
+
 /// A request that a running member has sent to this port.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Call {
@@ -73,6 +79,8 @@ pub(crate) struct EarlyPort {
     own: Urls,
     /// Tells this process's own question, which a list with another name for this member leads here.
     process: HeaderValue,
+    /// Set if the member sends signed requests before it runs.
+    credential: OnceLock<Arc<Credential>>,
     /// The standing, and the calls since they were last taken, by the peer URLs of their senders.
     state: Mutex<(Standing, BTreeMap<String, Call>)>,
 }
@@ -83,6 +91,7 @@ impl EarlyPort {
         Self {
             own,
             process: rand::random::<u64>().into(),
+            credential: OnceLock::new(),
             state: Mutex::default(),
         }
     }
@@ -93,6 +102,11 @@ impl EarlyPort {
 
     pub(crate) fn set_standing(&self, standing: Standing) {
         self.state().0 = standing;
+    }
+
+    /// Shows a key to the peers that call back.
+    pub(crate) fn show_key(&self, credential: Arc<Credential>) {
+        self.credential.get_or_init(|| credential);
     }
 
     pub(crate) fn take_calls(&self) -> BTreeMap<String, Call> {
@@ -112,6 +126,9 @@ impl EarlyPort {
         let mut response = greeting::not_started();
         let value = HeaderValue::try_from(standing.text()).ok()?;
         response.headers_mut().insert(HEADER, value);
+        if let Some(credential) = self.credential.get() {
+            credential.show(response.headers_mut());
+        }
         Some(response)
     }
 

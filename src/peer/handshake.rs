@@ -3,6 +3,7 @@
 //! A header that etcd does not know says that more than etcd's protocol is understood, and by which rules the member
 //! goes (PP-83): `x-rusd-peer: 1; max-learners=1; capabilities=read-lease`. Unknown parts are ignored.
 
+use super::credential::Credential;
 use super::visit::Visitor;
 use crate::tls::Connector;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
@@ -11,6 +12,7 @@ use rusd_messages::{ClusterId, MemberId};
 use rusd_proto::Incarnation;
 use rusd_proto::apply_mode::ApplyMode;
 use rusd_proto::release::Release;
+use std::sync::Arc;
 
 const FROM: HeaderName = HeaderName::from_static("x-server-from");
 const TO: HeaderName = HeaderName::from_static("x-raft-to");
@@ -47,6 +49,8 @@ pub struct Identity {
     pub member: MemberId,
     /// This start of it.
     pub incarnation: Incarnation,
+    /// Signs its requests.
+    pub credential: Arc<Credential>,
     /// `major.minor.patch`, exactly as `/version` reports it: anything else there ends an etcd process (PP-07).
     pub version: String,
     /// Where others reach it, for those that do not know it yet.
@@ -106,6 +110,11 @@ pub const NOT_RUSD: Refusal = refusal(
     StatusCode::PRECONDITION_FAILED,
     "this is only for members of rusd",
 );
+/// Also for a sender that was removed: 403 and 410 would end a member of etcd for good (PP-08).
+pub(super) const UNPROCESSED: Refusal = refusal(
+    StatusCode::INTERNAL_SERVER_ERROR,
+    "error processing raft message",
+);
 const NO_MIXING: Refusal = refusal(
     StatusCode::PRECONDITION_FAILED,
     "members of etcd are refused, as the feature gate MixedCluster is off",
@@ -126,9 +135,21 @@ pub fn check_release(takes_etcd: bool, version: &str) -> Result<(), Refusal> {
 }
 
 impl Identity {
-    /// The headers of a request to another member.
+    /// The headers of a request to a recorded URL of another member.
     pub fn of_request(&self, to: MemberId) -> HeaderMap {
-        let mut headers = self.of_response();
+        let mut headers = self.of_unsigned_request();
+        headers.extend(
+            HeaderValue::try_from(to.to_string())
+                .ok()
+                .map(|it| (TO, it)),
+        );
+        self.credential.prove(self.incarnation, to, &mut headers);
+        headers
+    }
+
+    /// The headers of a request to a public route, at any URL.
+    pub(super) fn of_unsigned_request(&self) -> HeaderMap {
+        let mut headers = self.describe();
         let mut put = |name, text: String| {
             // Ids, versions and URLs have no character that a header may not have.
             if let Ok(value) = HeaderValue::try_from(text) {
@@ -138,7 +159,6 @@ impl Identity {
         put(FROM, self.member.to_string());
         put(VERSION_MIN, VERSION_MIN_TEXT.to_owned());
         put(PEER_URLS, self.peer_urls.clone());
-        put(TO, to.to_string());
         headers
     }
 
@@ -156,6 +176,12 @@ impl Identity {
 
     /// The headers of an answer.
     pub fn of_response(&self) -> HeaderMap {
+        let mut headers = self.describe();
+        self.credential.show(&mut headers);
+        headers
+    }
+
+    fn describe(&self) -> HeaderMap {
         let mut headers = HeaderMap::from_iter([(HAS_MODES, HeaderValue::from_static("1"))]);
         if let Ok(version) = HeaderValue::try_from(&self.version) {
             headers.insert(VERSION, version);
@@ -290,6 +316,7 @@ pub fn parse_version(text: &str) -> Option<(u32, u32)> {
 }
 
 #[cfg(test)]
+#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 
@@ -314,6 +341,9 @@ mod tests {
             cluster: ClusterId(1),
             member: MemberId(2),
             incarnation: Incarnation::default(),
+            credential: Credential::new(ClusterId(1), MemberId(2), &[1; 32])
+                .unwrap()
+                .into(),
             version: "3.7.0".to_owned(),
             peer_urls: String::new(),
             takes_etcd: false,

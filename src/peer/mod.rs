@@ -8,7 +8,8 @@
 //!
 //! | file | holds |
 //! |---|---|
-//! | `server`, `responses` | the peer port: what others ask |
+//! | `server`, `routes`, `responses` | the peer port: what others ask |
+//! | `access`, `credential`, `listing` | who may ask: the check, the keys, and the members that others list |
 //! | `remote` | one other member: its streams are dialled, and dialled again |
 //! | `peers`, `shared` | the members to dial, and what their connections share |
 //! | `handshake`, `trust` | who a member says it is, what is refused, and what peers say of this member |
@@ -33,12 +34,14 @@
 //! | `lease_batches` | a follower's renewals and TTL queries, on one connection to the leader |
 //! | `questions`, `answers` | what only the leader can answer: asked of it, and answered by it |
 
+mod access;
 mod answers;
 mod appends;
 mod archives;
 mod batch;
 mod comparison;
 mod compression;
+pub mod credential;
 mod diagnosis;
 mod dial;
 mod early_port;
@@ -50,6 +53,7 @@ mod join;
 mod leadership;
 mod lease_batches;
 mod lease_times;
+mod listing;
 mod messages;
 mod metrics;
 pub mod mixed;
@@ -63,6 +67,7 @@ mod questions;
 mod redial;
 mod remote;
 mod responses;
+mod routes;
 mod server;
 mod shared;
 pub mod snapshot;
@@ -76,6 +81,7 @@ mod tunnels;
 mod vetting;
 mod visit;
 
+pub(crate) use access::refuse_browser;
 pub(crate) use archives::Archives;
 pub use comparison::{Differs, check as check_data};
 pub(crate) use early_port::{EarlyPort, Standing};
@@ -86,6 +92,7 @@ pub use join::JoinError;
 pub(crate) use join::{Found, join};
 pub(crate) use leadership::send_notices;
 pub(crate) use lease_times::LeaseTimesLink;
+pub(crate) use listing::Listing;
 pub(crate) use modes::ModeGate;
 pub use neighbours::{Misfit, Newcomer};
 pub use peers::Peers;
@@ -93,6 +100,7 @@ pub(crate) use policy_gate::PolicyGate;
 pub(crate) use presence::PortProber;
 pub use questions::ask_leader;
 pub use responses::PeerBody;
+pub(crate) use server::Arrival;
 pub use server::{MESSAGES_BYTES_MAX, PeerServer};
 pub use shared::Shared;
 pub use standalone::{blame, watch_compactions, watch_newest};

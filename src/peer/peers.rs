@@ -1,8 +1,9 @@
-//! The other members, as this one knows them: those of the applied state, and those who have knocked and are not in it
-//! yet.
+//! The other members, as this one knows them: those of the applied state, and callers that it does not have yet, but
+//! that others list.
 
 use super::compression::Prefixes;
 use super::lease_times::LeaseTimesLink;
+use super::listing::Listing;
 use super::modes::ModeGate;
 use super::remote::{Reading, Remote};
 use super::shared::Shared;
@@ -16,9 +17,9 @@ use rusd_doctor::facts::PeerFault;
 use rusd_messages::cells::outbox::{LinkReader, Outbox, PeerQueue};
 use rusd_messages::leadership::Notice;
 use rusd_messages::members::MembersChanged;
-use rusd_messages::participation::PeerVerdict;
+use rusd_messages::participation::{FormerPeer, PeerVerdict};
+use rusd_messages::peer_keys::PublicKey;
 use rusd_messages::{Delivery, MemberId, Port, Published};
-use rusd_proto::member_json::MemberJson;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -38,15 +39,15 @@ pub struct Peers {
     shared: Shared,
     verdicts: Verdicts,
     vetting: Arc<Vetting>,
-    was_forced: bool,
+    /// The members that this one has forced out.
+    former: Vec<FormerPeer>,
     modes: Arc<ModeGate>,
     notices: Option<Port<Notice>>,
     pub(super) lease_times: Option<LeaseTimesLink>,
     pub(super) archives: OnceLock<Arc<super::archives::Archives>>,
     pub(super) compressed: Prefixes,
     reading: Option<Handle>,
-    /// The member list that this member got when it joined.
-    listed: Vec<MemberJson>,
+    listing: Arc<Listing>,
     outbox: Arc<Outbox>,
     peers: Mutex<BTreeMap<MemberId, Peer>>,
 }
@@ -67,14 +68,14 @@ impl Peers {
             shared,
             verdicts: Verdicts::default(),
             vetting: Arc::default(),
-            was_forced: false,
+            former: Vec::new(),
             modes: Arc::default(),
             notices: None,
             lease_times: None,
             archives: OnceLock::new(),
             compressed: Prefixes::default(),
             reading: None,
-            listed: Vec::new(),
+            listing: Arc::default(),
             outbox,
             peers: Mutex::default(),
         }
@@ -92,10 +93,9 @@ impl Peers {
         self
     }
 
-    /// Dials these members at their listed URLs until the applied state has them. An etcd member that runs without
-    /// `--initial-advertise-peer-urls` announces `localhost` as its own URL.
-    pub(crate) fn listing(mut self, members: Vec<MemberJson>) -> Self {
-        self.listed = members;
+    /// Dials a caller that the applied state lacks, if this lists it.
+    pub(crate) fn listing(mut self, listing: Listing) -> Self {
+        self.listing = Arc::new(listing);
         self
     }
 
@@ -105,9 +105,9 @@ impl Peers {
         self
     }
 
-    /// Says whether this member has ever forced others out.
-    pub fn forced(mut self, was_forced: bool) -> Self {
-        self.was_forced = was_forced;
+    /// Takes the members that this one has forced out.
+    pub fn forced(mut self, former: Vec<FormerPeer>) -> Self {
+        self.former = former;
         self
     }
 
@@ -157,12 +157,27 @@ impl Peers {
     }
 
     pub(super) fn was_forced(&self) -> bool {
-        self.was_forced
+        !self.former.is_empty()
     }
 
-    /// A caller that this member has removed says that it has forced this member out too.
-    pub(super) fn forced_out_by(&self, peer: MemberId) {
-        self.verdicts.forced_out_by(peer);
+    /// A caller that this member has removed says that it has forced this member out too. That counts only with the key
+    /// that the peer had pinned.
+    pub(super) fn forced_out_by(&self, peer: MemberId, signer: PublicKey) {
+        if (self.former.iter()).any(|it| (it.id, it.key) == (peer, Some(signer))) {
+            self.verdicts.forced_out_by(peer);
+        }
+    }
+
+    /// The peers whose names any caller can use.
+    pub(crate) fn open_names(&self) -> Vec<MemberId> {
+        let peers = self.lock();
+        let open = peers.iter().filter(|it| it.1.remote.is_open());
+        open.map(|it| *it.0).collect()
+    }
+
+    /// Asks the other members for their lists, because `caller` was not recognized.
+    pub(super) fn refresh_listing(&self, caller: MemberId, leads: bool) {
+        self.listing.refresh(&self.shared, caller, leads);
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<MemberId, Peer>> {
@@ -252,29 +267,44 @@ impl Peers {
         });
     }
 
-    /// Somebody who says that it belongs to this cluster, and is not known yet: it is answered, or a member that has
-    /// not applied its own addition would never learn of it (PP-27).
-    pub fn meet(&self, id: MemberId, peer_urls: &[String]) {
+    /// The peer that a caller names. One that the applied state lacks is connected if another member lists it, or else
+    /// at the URLs that this member's own key has `introduced`. A joining member needs that to reach its leader (PP-27).
+    pub(super) fn meet(
+        &self,
+        id: MemberId,
+        introduced: Option<Vec<String>>,
+    ) -> Option<Arc<Remote>> {
+        let listed = || Some(urls(id, &self.listing.urls_of(id).or(introduced)?));
         let mut peers = self.lock();
-        if id == self.shared.identity.member || peers.contains_key(&id) {
-            return;
+        match peers.get(&id) {
+            Some(peer) if peer.is_member => {}
+            Some(peer) => listed().into_iter().for_each(|it| peer.remote.is_at(it)),
+            None if id == self.shared.identity.member => return None,
+            None => {
+                let urls = listed().filter(|it| !it.is_empty())?;
+                self.make_room(&mut peers)?;
+                peers.insert(id, self.connect(id, urls, false));
+            }
         }
+        let remote = peers.get(&id)?.remote.clone();
+        if let Some(key) = self.listing.pin_of(id) {
+            remote.note_reported(key);
+        }
+        Some(remote)
+    }
+
+    /// None if no further peer can be met.
+    fn make_room(&self, peers: &mut BTreeMap<MemberId, Peer>) -> Option<()> {
         let strangers = peers.iter().filter(|(_, peer)| !peer.is_member);
         if strangers.clone().count() >= STRANGERS_MAX {
             // One that cannot be reached was none of ours.
             let is_away = |id: &MemberId| self.shared.connections.get(*id).is_none();
-            let Some(away) = strangers.map(|(id, _)| *id).find(is_away) else {
-                return;
-            };
+            let away = strangers.map(|(id, _)| *id).find(is_away)?;
             self.outbox.close(away);
             self.modes.forget(away);
             peers.remove(&away);
         }
-        let listed = self.listed.iter().find(|member| member.id == id.0);
-        let urls = urls(id, listed.map_or(peer_urls, |member| &member.peer_urls));
-        if !urls.is_empty() {
-            peers.insert(id, self.connect(id, urls, false));
-        }
+        Some(())
     }
 
     fn connect(&self, id: MemberId, urls: Vec<EtcdUrl>, is_member: bool) -> Peer {
@@ -303,7 +333,7 @@ impl Peers {
         }
     }
 
-    /// Takes the sender of any request. A member that cannot be dialled gives no other sign of life.
+    /// Takes the verified sender of any request. A member that cannot be dialled gives no other sign of life.
     pub(super) fn called_by(&self, id: MemberId) {
         let Shared {
             connections, clock, ..

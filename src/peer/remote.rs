@@ -1,6 +1,7 @@
 //! What this member does about one other member, for as long as both belong to the cluster: dials its two streams,
 //! sends single messages while the other side has not dialled ours, and remembers since when they are connected.
 
+mod keys;
 mod posts;
 mod probe;
 mod reading;
@@ -41,7 +42,8 @@ const IDLE_MAX: usize = 32;
 /// One other member.
 #[derive(Debug)]
 pub struct Remote {
-    id: MemberId,
+    pub(super) id: MemberId,
+    keys: keys::Keys,
     shared: Shared,
     verdicts: Verdicts,
     vetted: Arc<Vetted>,
@@ -104,6 +106,7 @@ impl<'a> Open<'a> {
 
 impl Drop for Open<'_> {
     fn drop(&mut self) {
+        self.0.note_end(self.1);
         let mut streams = self.0.streams();
         *streams -= 1;
         self.0
@@ -192,6 +195,7 @@ impl Remote {
     ) -> Self {
         Self {
             id,
+            keys: keys::Keys::default(),
             shared,
             verdicts,
             vetted,
@@ -293,6 +297,17 @@ impl Remote {
         self.vetted.request_headers()
     }
 
+    /// Sends a request for a hash, which may take minutes. Returns the body of the response.
+    pub(super) async fn ask_hash(&self, body: Bytes) -> Result<Bytes, DialError> {
+        let (url, path) = (
+            self.url().ok_or(DialError::NoAddress)?,
+            super::comparison::HASH_PATH,
+        );
+        let request = dial::compose(self.request_headers(), &url, Method::GET, path, body)?;
+        let connector = &self.shared.identity.connector;
+        dial::small_body(dial::request(connector, &url, request, dial::HASH_TIMEOUT).await?).await
+    }
+
     fn try_next_url(&self) {
         self.url.fetch_add(1, Ordering::Relaxed);
     }
@@ -385,8 +400,10 @@ impl Remote {
         kind: Kind,
         logged: &mut Logged,
     ) -> Result<std::convert::Infallible, StreamEnd> {
-        let (response, mut driver) = self.dial_stream(kind).await?;
+        let dialed = self.dial_stream(kind).await;
+        let (response, mut driver) = dialed.inspect_err(|_| self.note_end(kind))?;
         let status = response.status();
+        self.note_response(kind, status, response.headers());
         if status != StatusCode::OK {
             if self
                 .shared
@@ -457,6 +474,7 @@ impl Remote {
         let path = format!("/raft/stream/{}/{}", kind.name(), own.member);
         let mut headers = self.vetted.request_headers();
         compression::offer(&mut headers);
+        (own.credential).introduce(self.id, &self.shared.published.load(), &mut headers);
         let request = dial::compose(headers, &url, Method::GET, &path, Bytes::new())?;
         let (mut connection, mut driver) =
             dial::connect_stream(&own.connector, &url, timeout, &self.reading.runtime).await?;

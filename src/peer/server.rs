@@ -1,14 +1,17 @@
 //! The peer port: what other members ask of this one.
 
-use super::archives;
-use super::batch;
-use super::handshake::{self, Identity, Refusal, refusal};
-use super::lease_batches;
-use super::lease_times;
+use super::access::stream_of;
+use super::handshake::{self, Identity, Refusal, UNPROCESSED, refusal};
 use super::peers::Peers;
+use super::remote::Remote;
 use super::responses::{Answer, PeerBody, empty, json, members, text};
-use super::stream::{Encoder, Kind, Outgoing};
-use super::{answers, comparison, diagnosis, events, leadership, metrics, mixed, snapshot};
+use super::routes::{Extension, Named, Public, Route, Unnamed};
+use super::stream::{Encoder, Outgoing};
+use super::tunnels::Tunnels;
+use super::{
+    answers, archives, batch, comparison, credential, diagnosis, events, leadership, lease_batches,
+    lease_times, metrics, mixed, snapshot,
+};
 use crate::api::Api;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
@@ -33,15 +36,11 @@ const MESSAGE_BYTES_MAX: usize = 64 << 20;
 pub const MESSAGES_BYTES_MAX: usize = rusd_messages::MemoryBudget::AMPLE.raft.peer_requests;
 /// How long a body may take.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the check of an unknown sender may take: less than the sender waits for the response.
-const OLD_CLUSTER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The largest question about a lease (PP-38).
 const QUESTION_BYTES_MAX: usize = 64 << 10;
 
 /// The largest question for a page of the state: it may name a key.
 const CURSOR_BYTES_MAX: usize = 16 << 20;
-
-const PROMOTE_PATH: &str = "/members/promote/";
 
 /// A body of a request.
 pub trait RequestBody:
@@ -74,26 +73,31 @@ pub struct PeerServer {
     pub told: Arc<Seldom>,
 }
 
+/// The connection on which a request has arrived.
+pub(crate) struct Arrival<'a> {
+    /// None until this member serves clients.
+    pub(crate) tunnels: Option<Arc<Tunnels>>,
+    /// Whether it has TLS.
+    pub(crate) is_secure: bool,
+    /// Called when the caller is known to be a member.
+    pub(crate) is_member: &'a (dyn Fn() + Sync),
+}
+
 impl PeerServer {
     /// Answers a request.
-    pub async fn call(&self, request: Request<impl RequestBody>) -> Response<PeerBody> {
+    pub(crate) async fn call(
+        &self,
+        request: Request<impl RequestBody>,
+        arrival: Arrival<'_>,
+    ) -> Response<PeerBody> {
         let headers = request.headers().clone();
-        let answer = self.route(request).await;
-        if let Some(from) = handshake::sender(&headers).filter(|_| answer.is_ok()) {
-            self.peers.called_by(from);
-        }
+        let answer = self.route(request, &headers, arrival).await;
         let mut response = answer.unwrap_or_else(|refusal| self.refused(&headers, refusal));
         response.headers_mut().extend(self.identity.of_response());
         self.peers
             .vetting()
             .describe(self.peers.shared(), None, response.headers_mut());
         response
-    }
-
-    /// Whether a request is of a member of this cluster, by its own word.
-    pub fn knows(&self, headers: &HeaderMap) -> bool {
-        let is_known = |from| self.peers.remote(from).is_some();
-        self.identity.accepts(headers).is_ok() && handshake::sender(headers).is_some_and(is_known)
     }
 
     /// Collects hashes for the consistency actor, which has one request in flight for each check.
@@ -109,7 +113,7 @@ impl PeerServer {
         }
     }
 
-    pub(super) fn refused(&self, request: &HeaderMap, refusal: Refusal) -> Response<PeerBody> {
+    fn refused(&self, request: &HeaderMap, refusal: Refusal) -> Response<PeerBody> {
         let reason = refusal.body;
         metrics::REFUSED.with_label_values(&[reason]).inc();
         if let Some(times) = self.told.due(reason, 1) {
@@ -118,102 +122,125 @@ impl PeerServer {
         text(refusal.status, format!("{reason}\n"))
     }
 
-    async fn route(&self, request: Request<impl RequestBody>) -> Answer {
-        let path = request.uri().path().to_owned();
-        let promoted = path.strip_prefix(PROMOTE_PATH);
-        let caught_up = path.strip_prefix(snapshot::CATCH_UP_PATH);
-        let wanted = method_of(&path);
+    /// Checks the caller, and only then runs the route.
+    async fn route(
+        &self,
+        request: Request<impl RequestBody>,
+        headers: &HeaderMap,
+        arrival: Arrival<'_>,
+    ) -> Answer {
+        let uri = request.uri().clone();
+        let (wanted, route) = Route::of(uri.path()).unzip();
+        let wanted = wanted.unwrap_or(Method::GET);
         if request.method() != wanted {
             return Ok(wrong_method(&wanted));
         }
-        match path.as_str() {
-            "/raft" | batch::PATH => self.message(request).await,
-            snapshot::IMAGE_PATH => self.image(request).await,
-            mixed::AGREEMENT_PATH => Ok(self.agreement.answer().await),
-            "/raft/probing" => Ok(probing()),
-            "/members" => Ok(self.members()),
-            "/version" => Ok(self.version()),
-            "/downgrade/enabled" => Ok(self.downgrade().await),
-            comparison::HASH_PATH => answers::hash(self.api.context(), read(request).await?).await,
-            snapshot::LINEAGE_PATH => self.lineage(request.headers()).await,
-            archives::PATH => self.archives(request.headers()),
-            diagnosis::FACTS_PATH => {
-                self.rusd_sender(request.headers())?;
-                Ok(diagnosis::report(&self.api).await)
+        let is_member = arrival.is_member;
+        let note = |from: Option<MemberId>| from.inspect(|_| is_member());
+        let (from, answer) = match route {
+            None => return Ok(not_found()),
+            Some(Route::Public(route)) => {
+                (note(self.evident_sender(headers)), self.public(route).await)
             }
-            snapshot::PAGE_PATH => {
-                let from = self.rusd_sender(request.headers())?;
-                self.pins
-                    .page(from, collect(request.into_body(), CURSOR_BYTES_MAX).await?)
-                    .await
+            Some(Route::Unnamed(route)) => {
+                let from = note(self.unnamed_sender(headers).await?);
+                (from, self.unnamed(route, from, request).await?)
             }
-            _ if caught_up.is_some() => {
-                let from = self.vetted_sender(request.headers()).await?;
-                self.receiver
-                    .catch_up(from, caught_up.unwrap_or_default())
-                    .await
+            Some(Route::Named(route)) => {
+                let sender = self.named_sender(route, headers).await?;
+                let from = note(Some(sender.id));
+                let answer = match route {
+                    Named::Stream(path) => self.stream(path, &sender, headers).await,
+                    Named::Messages => self.message(&sender, request).await,
+                    Named::Image => self.image(sender.id, request).await,
+                    Named::Extension(it) => self.extension(it, &sender, request, arrival).await,
+                };
+                (from, answer?)
             }
-            leadership::PATH => {
-                let from = self.vetted_sender(request.headers()).await?;
-                leadership::receive(&self.peers, from, read(request).await?)
+        };
+        from.into_iter().for_each(|it| self.peers.called_by(it));
+        Ok(answer)
+    }
+
+    async fn public(&self, route: Public) -> Response<PeerBody> {
+        match route {
+            Public::Version => self.version(),
+            Public::Members => self.members(),
+            Public::Probe => probing(),
+            Public::Downgrade => self.downgrade().await,
+            Public::Agreement => self.agreement.answer().await,
+        }
+    }
+
+    async fn unnamed(
+        &self,
+        route: Unnamed<'_>,
+        from: Option<MemberId>,
+        request: Request<impl RequestBody>,
+    ) -> Answer {
+        let context = self.api.context();
+        match route {
+            Unnamed::Hash => answers::hash(context, read(request).await?).await,
+            Unnamed::Renew => answers::renew(context, read(request).await?).await,
+            Unnamed::TimeToLive => answers::time_to_live(context, read(request).await?).await,
+            Unnamed::Promote(learner) => {
+                // A member of rusd has checked its client, who may have a certificate and no token. Others bring
+                // root's (C-06).
+                if from.is_none() {
+                    answers::may_promote(context, &request.into_parts().0.headers).await?;
+                }
+                answers::promote(context, learner).await
             }
-            lease_times::PATH => {
-                self.vetted_sender(request.headers()).await?;
-                lease_times::receive(&self.peers, read(request).await?)
+        }
+    }
+
+    async fn extension(
+        &self,
+        route: Extension<'_>,
+        sender: &Remote,
+        request: Request<impl RequestBody>,
+        arrival: Arrival<'_>,
+    ) -> Answer {
+        use Extension::{CatchUp, Leadership, LeaseLink, LeaseTimes};
+        if !self.identity.is_addressee(request.headers()) {
+            return Err(handshake::NOT_ME);
+        }
+        // A copy of the sender may read, but must change nothing.
+        if matches!(route, CatchUp(_) | Leadership | LeaseTimes | LeaseLink) {
+            sender.admit(request.headers()).await?;
+        }
+        let (from, peers) = (sender.id, &self.peers);
+        match route {
+            Extension::Lineage => Ok(snapshot::lineage_response(
+                &peers.vetting().lineage().await?,
+            )),
+            Extension::Archives => Ok(archives::report(peers)),
+            Extension::Facts => Ok(diagnosis::report(&self.api).await),
+            Extension::Page => {
+                let cursor = collect(request.into_body(), CURSOR_BYTES_MAX).await?;
+                self.pins.page(from, cursor).await
             }
-            lease_batches::PATH => lease_batches::serve(self, request).await,
-            "/leases" => answers::renew(self.api.context(), read(request).await?).await,
-            "/leases/internal" => {
-                answers::time_to_live(self.api.context(), read(request).await?).await
-            }
-            _ if promoted.is_some() => {
-                self.promote(request.headers(), promoted.unwrap_or_default())
-                    .await
-            }
-            _ if path.starts_with(comparison::DIGEST_PATH) => {
-                self.rusd_sender(request.headers())?;
-                let index = path.trim_start_matches(comparison::DIGEST_PATH);
-                answers::digest(self.api.context(), index).await
-            }
-            _ => match path.strip_prefix("/raft/stream/") {
-                Some(stream) => self.stream(stream, request.headers()).await,
+            Extension::Digest(index) => answers::digest(self.api.context(), index).await,
+            CatchUp(index) => self.receiver.catch_up(from, index).await,
+            Leadership => leadership::receive(peers, from, read(request).await?),
+            LeaseTimes => lease_times::receive(peers, read(request).await?),
+            LeaseLink => Ok(lease_batches::serve(
+                self.api.clone(),
+                sender,
+                request.into_body(),
+            )),
+            Extension::Tunnel => match arrival.tunnels {
+                Some(tunnels) => tunnels.answer(sender, request, arrival.is_secure).await,
                 None => Ok(not_found()),
             },
         }
     }
 
     /// A stream that the other member reads for as long as it likes.
-    async fn stream(&self, path: &str, headers: &HeaderMap) -> Answer {
-        self.identity.accepts(headers)?;
-        let (kind, from) = path.split_once('/').ok_or(handshake::BAD_PATH)?;
-        let kind = Kind::named(kind).ok_or(handshake::BAD_PATH)?;
-        let from = handshake::parse_id(from).ok_or(handshake::BAD_FROM)?;
-        let has_forced_out = handshake::has_forced_out(headers);
-        if self.was_removed(from) || self.is_of_old_cluster(from, headers).await {
-            if self
-                .peers
-                .vetting()
-                .is_misdirected(self.peers.shared(), headers)
-            {
-                return Err(handshake::NOT_ME);
-            }
-            if has_forced_out && self.identity.is_addressee(headers) {
-                self.peers.forced_out_by(from);
-            }
-            return Err(handshake::REMOVED);
-        }
-        if has_forced_out {
-            return Err(handshake::FORCED);
-        }
-        self.peers.shared().check_history(headers)?;
-        self.identity.takes(headers)?;
-        self.peers.modes().admits(headers)?;
-        let Some(remote) = self.peers.remote(from) else {
-            self.peers.meet(from, &handshake::peer_urls(headers));
-            return Err(handshake::STRANGER);
-        };
+    async fn stream(&self, path: &str, sender: &Remote, headers: &HeaderMap) -> Answer {
+        let (kind, from) = stream_of(path)?;
         // A caller that means this member's successor can still prove that this member's data is stale.
-        let admitted = remote.admit(headers).await;
+        let admitted = sender.admit(headers).await;
         if !self.identity.is_addressee(headers) {
             return Err(handshake::NOT_ME);
         }
@@ -235,98 +262,20 @@ impl PeerServer {
         Ok(response)
     }
 
-    /// A member of rusd has checked its client, who may have a certificate and no token. Others bring root's (C-06).
-    async fn promote(&self, headers: &HeaderMap, member: &str) -> Answer {
-        if self.rusd_sender(headers).is_err() {
-            answers::may_promote(self.api.context(), headers).await?;
-        }
-        answers::promote(self.api.context(), member).await
-    }
-
-    async fn lineage(&self, headers: &HeaderMap) -> Answer {
-        self.rusd_sender(headers)?;
-        Ok(snapshot::lineage_response(
-            &self.peers.vetting().lineage().await?,
-        ))
-    }
-
-    fn archives(&self, headers: &HeaderMap) -> Answer {
-        self.rusd_sender(headers)?;
-        Ok(archives::report(&self.peers))
-    }
-
-    /// The member that asks for what only members of rusd understand, and means this one.
-    fn rusd_sender(&self, headers: &HeaderMap) -> Result<MemberId, Refusal> {
-        self.identity.accepts(headers)?;
-        let from = handshake::sender(headers).ok_or(handshake::BAD_FROM)?;
-        if self.was_removed(from) {
-            return Err(handshake::REMOVED);
-        }
-        if !handshake::is_rusd(headers) {
-            return Err(handshake::NOT_RUSD);
-        }
-        self.peers.shared().check_history(headers)?;
-        self.peers.modes().admits(headers)?;
-        if self.peers.remote(from).is_none() {
-            return Err(handshake::STRANGER);
-        }
-        if !self.identity.is_addressee(headers) {
-            return Err(handshake::NOT_ME);
-        }
-        Ok(from)
-    }
-
-    /// The same for a request that changes something.
-    pub(super) async fn vetted_sender(&self, headers: &HeaderMap) -> Result<MemberId, Refusal> {
-        let from = self.rusd_sender(headers)?;
-        self.admit(from, headers).await.map(|()| from)
-    }
-
-    /// Raft itself refuses a sender that has no remote.
-    async fn admit(&self, from: MemberId, headers: &HeaderMap) -> Result<(), Refusal> {
-        match self.peers.remote(from) {
-            Some(remote) => remote.admit(headers).await,
-            None => Ok(()),
-        }
-    }
-
-    /// The member that sends something for Raft. For whom it is, the message itself says: etcd has no header for that.
-    fn raft_sender(&self, headers: &HeaderMap) -> Result<MemberId, Refusal> {
-        self.identity.accepts(headers)?;
-        let from = handshake::sender(headers).ok_or(handshake::BAD_FROM)?;
-        self.identity.takes(headers)?;
-        self.peers.modes().admits(headers)?;
-        self.peers.shared().check_history(headers)?;
-        match self.was_removed(from) {
-            true => Err(UNPROCESSED),
-            false => Ok(from),
-        }
-    }
-
     /// The whole state of a leader of etcd.
-    async fn image(&self, request: Request<impl RequestBody>) -> Answer {
-        let from = self.raft_sender(request.headers())?;
+    async fn image(&self, from: MemberId, request: Request<impl RequestBody>) -> Answer {
         let body = request.into_body().into_data_stream();
         let body = TryStreamExt::map_err(body, |error| error.to_string());
         self.receiver.take_image(from, body).await
     }
 
     /// One message for Raft, or a batch of them.
-    async fn message(&self, request: Request<impl RequestBody>) -> Answer {
-        let (head, body) = request.into_parts();
-        let from = self.raft_sender(&head.headers)?;
-        if self.is_of_old_cluster(from, &head.headers).await {
-            return Err(UNPROCESSED);
-        }
-        if self
-            .peers
-            .remote(from)
-            .is_some_and(|it| it.is_heard_on_streams())
-        {
+    async fn message(&self, sender: &Remote, request: Request<impl RequestBody>) -> Answer {
+        let ((head, body), from) = (request.into_parts(), sender.id);
+        if sender.is_heard_on_streams() {
             return Err(HEARD);
         }
-        self.peers.meet(from, &handshake::peer_urls(&head.headers));
-        self.admit(from, &head.headers).await?;
+        sender.admit(&head.headers).await?;
         // All that it may come to, before any of it is taken in. A sender that is turned away tries again.
         let bytes = body.size_hint().upper();
         let bytes = bytes.map_or(MESSAGE_BYTES_MAX, |bytes| {
@@ -344,9 +293,7 @@ impl PeerServer {
         let mut messages = messages.ok_or(NO_MESSAGE)?;
         // A report was queued for a stream that has ended since, so it proves no link.
         messages.retain(|it| rusd_messages::health::Report::of(it).is_none());
-        if self.peers.remote(from).is_some() {
-            metrics::received(from, bytes);
-        }
+        metrics::received(from, bytes);
         let process = handshake::incarnation(&head.headers).unwrap_or_default();
         for mut step in batch::steps(messages, room) {
             if step.message.r#type == MessageType::MsgHeartbeat as i32 {
@@ -364,33 +311,12 @@ impl PeerServer {
         Ok(response)
     }
 
-    fn was_removed(&self, member: MemberId) -> bool {
-        let published = self.api.context().published.load();
-        published.removed.contains(&member)
-    }
-
-    /// Whether this member was forced, and the sender joined the old cluster without this member learning of it. Every
-    /// member of the new cluster is listed after a linearizable read. Without a leader the sender is given the benefit
-    /// of the doubt, because it may be the new leader.
-    async fn is_of_old_cluster(&self, sender: MemberId, headers: &HeaderMap) -> bool {
-        let (context, peers) = (self.api.context(), &self.peers);
-        let is_unknown = || {
-            let members = &context.published.load().members;
-            members.iter().all(|member| member.id != sender.0)
-        };
-        if !peers.was_forced()
-            || !is_unknown()
-            || peers.vetting().is_from_after_force(peers.shared(), headers)
-        {
-            return false;
-        }
-        let read = tokio::time::timeout(OLD_CLUSTER_TIMEOUT, context.linearize()).await;
-        matches!(read, Ok(Ok(()))) && is_unknown()
-    }
-
-    /// The members of the applied state.
+    /// The members of the applied state, and their pins.
     fn members(&self) -> Response<PeerBody> {
-        json(members(&self.api.context().members()))
+        let context = self.api.context();
+        let mut response = json(members(&context.members()));
+        credential::write_pins(&context.published.load(), response.headers_mut());
+        response
     }
 
     /// Whether a downgrade is under way (PP-40).
@@ -417,19 +343,6 @@ impl PeerServer {
     }
 }
 
-fn method_of(path: &str) -> Method {
-    match path {
-        "/raft" | batch::PATH | snapshot::IMAGE_PATH | snapshot::PAGE_PATH | leadership::PATH => {
-            Method::POST
-        }
-        "/leases" | "/leases/internal" | lease_times::PATH | lease_batches::PATH => Method::POST,
-        _ if path.starts_with(PROMOTE_PATH) || path.starts_with(snapshot::CATCH_UP_PATH) => {
-            Method::POST
-        }
-        _ => Method::GET,
-    }
-}
-
 /// The small body of a question.
 async fn read(request: Request<impl RequestBody>) -> Result<Bytes, Refusal> {
     collect(request.into_body(), QUESTION_BYTES_MAX).await
@@ -442,18 +355,13 @@ pub(super) async fn collect(body: impl RequestBody, bytes_max: usize) -> Result<
     Ok(body.to_bytes())
 }
 
-/// Anybody could say that he is a member. Of one whose streams this member has dialled, only these count.
+/// Anybody can use the name of a member without a key. Of one whose streams this member has dialled, only these count.
 const HEARD: Refusal = refusal(
     StatusCode::INTERNAL_SERVER_ERROR,
     "the member is heard on its streams",
 );
 const UNREADABLE: Refusal = refusal(StatusCode::BAD_REQUEST, "error reading raft message");
 const NO_MESSAGE: Refusal = refusal(StatusCode::BAD_REQUEST, "error unmarshalling raft message");
-/// Also for a sender that was removed: 403 and 410 would end a member of etcd for good (PP-08).
-const UNPROCESSED: Refusal = refusal(
-    StatusCode::INTERNAL_SERVER_ERROR,
-    "error processing raft message",
-);
 
 /// Whether and when this member is there (PP-35).
 fn probing() -> Response<PeerBody> {

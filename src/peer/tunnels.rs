@@ -1,11 +1,12 @@
 //! The handshake of a tunnel, through which a member relays the calls of one client connection.
 //!
-//! The headers of a peer request prove nothing. So the request carries only a random nonce. The healthy member dials
+//! Any caller can use the name of a peer without a key. So the request carries only a random nonce. The healthy member dials
 //! the sender's recorded peer URL, and exchanges the nonce there for the client's identity.
 
 use super::dial;
 use super::handshake::{self, Refusal, refusal};
-use super::responses::{Answer, PeerBody, empty, json};
+use super::remote::Remote;
+use super::responses::{Answer, empty, json};
 use super::server::PeerServer;
 use crate::api::relaying::core::{Carriage, rank_peers};
 use crate::config::Security;
@@ -15,8 +16,7 @@ use crate::tls::Stream;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
 use http::header::{CONNECTION, UPGRADE};
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
-use hyper::body::Incoming;
+use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use rusd_messages::MemberId;
@@ -27,7 +27,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-const PREFIX: &str = "/rusd/relay/";
+pub(super) const PREFIX: &str = "/rusd/relay/";
 /// Both are followed by the nonce.
 const OPEN_PATH: &str = "/rusd/relay/open/";
 const CLAIM_PATH: &str = "/rusd/relay/claim/";
@@ -112,21 +112,21 @@ impl Tunnels {
         self.claims.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn serves(request: &Request<Incoming>) -> bool {
-        request.uri().path().starts_with(PREFIX)
-    }
-
     /// `is_secure` says whether the request came over TLS.
-    pub(crate) async fn answer(
+    pub(super) async fn answer<B>(
         &self,
-        mut request: Request<Incoming>,
+        sender: &Remote,
+        mut request: Request<B>,
         is_secure: bool,
-    ) -> Response<PeerBody> {
+    ) -> Answer {
         let upgrade = hyper::upgrade::on(&mut request);
         let (path, headers) = (request.uri().path(), request.headers());
         let nonce = |prefix| path.strip_prefix(prefix)?.parse::<u128>().ok();
-        let answer = match (nonce(OPEN_PATH), nonce(CLAIM_PATH)) {
-            (Some(nonce), _) => self.accept(nonce, headers, is_secure, upgrade).await,
+        match (nonce(OPEN_PATH), nonce(CLAIM_PATH)) {
+            (Some(nonce), _) => {
+                self.accept(sender, nonce, headers, is_secure, upgrade)
+                    .await
+            }
             (_, Some(nonce)) => {
                 let claim = self.claims().remove(&nonce);
                 claim
@@ -135,22 +135,27 @@ impl Tunnels {
                     .ok_or(UNCLAIMED)
             }
             _ => Err(handshake::BAD_PATH),
-        };
-        answer.unwrap_or_else(|refusal| self.server.refused(headers, refusal))
+        }
     }
 
     async fn accept(
         &self,
+        remote: &Remote,
         nonce: u128,
         headers: &HeaderMap,
         is_secure: bool,
         upgrade: OnUpgrade,
     ) -> Answer {
-        let (from, api) = (self.server.vetted_sender(headers).await?, &self.server.api);
-        // A sender that is not listed has named its URL itself.
-        let is_listed = api.context().members().iter().any(|it| it.id == from.0);
-        let remote = self.server.peers.remote(from).filter(|_| is_listed);
-        let remote = remote.ok_or(handshake::STRANGER)?;
+        remote.admit(headers).await?;
+        let api = &self.server.api;
+        if api
+            .context()
+            .members()
+            .iter()
+            .all(|it| it.id != remote.id.0)
+        {
+            return Err(handshake::STRANGER);
+        }
         let path = format!("{CLAIM_PATH}{nonce}");
         let Ok((StatusCode::OK, claim)) = remote.ask(Method::GET, &path, Bytes::new()).await else {
             return Err(UNCLAIMED);

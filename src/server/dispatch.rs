@@ -6,7 +6,7 @@ use crate::listen::memory::{Call, Full, Memory, Share};
 use crate::listen::reserve::is_probe;
 use crate::listen::{ConnectionService, Sequel, own_task};
 use crate::node::{Membership, StartGate};
-use crate::peer::{Greeter, PeerBody, PeerServer, Tunnels, not_started};
+use crate::peer::{Arrival, Greeter, PeerBody, PeerServer, Tunnels, not_started, refuse_browser};
 use crate::rpc::{
     self,
     relay::{Link, Relay},
@@ -203,6 +203,9 @@ impl hyper::service::Service<Request<Incoming>> for PeerApp {
     type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
+        if let Some(response) = refuse_browser(request.headers()) {
+            return Box::pin(std::future::ready(Ok(response)));
+        }
         if let Some(membership) = self
             .membership
             .clone()
@@ -215,18 +218,13 @@ impl hyper::service::Service<Request<Incoming>> for PeerApp {
                     .await)
             });
         }
-        if Tunnels::serves(&request)
-            && let Some(tunnels) = self.tunnels.get().cloned()
-        {
-            let is_secure = self.is_secure;
-            return Box::pin(async move { Ok(tunnels.answer(request, is_secure).await) });
-        }
         if self.peers.borrow().is_none()
             && let Some(response) = self.gate.port.receive(request.headers())
         {
             return Box::pin(std::future::ready(Ok(response)));
         }
         let (mut peers, guest) = (self.peers.clone(), self.guest.clone());
+        let (tunnels, is_secure) = (self.tunnels.clone(), self.is_secure);
         Box::pin(async move {
             let mut running = peers.borrow_and_update().clone();
             if running.is_none()
@@ -239,10 +237,12 @@ impl hyper::service::Service<Request<Incoming>> for PeerApp {
             let Some(peers) = running else {
                 return Ok(not_started());
             };
-            if peers.knows(request.headers()) {
-                guest.stays();
-            }
-            Ok(peers.call(request).await)
+            let arrival = Arrival {
+                tunnels: tunnels.get().cloned(),
+                is_secure,
+                is_member: &|| guest.stays(),
+            };
+            Ok(peers.call(request, arrival).await)
         })
     }
 }

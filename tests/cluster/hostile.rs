@@ -2,6 +2,7 @@
 //! the leader stay as they are, and what was refused is counted with its reason.
 
 use crate::membership::once_possible;
+use crate::peer_keys::{private_key, proof};
 use crate::support::cluster::{Cluster, STABLE_LEADER};
 use crate::support::impostor::Impostor;
 use crate::support::{PATIENCE, Server, free_port};
@@ -274,18 +275,21 @@ struct Head {
     to: u64,
     cluster: u64,
     version: &'static str,
+    /// The private key of a member.
+    key: [u8; 32],
 }
 
 impl Head {
-    fn headers(self) -> [(&'static str, String); 6] {
-        [
+    fn headers(self) -> Vec<(&'static str, String)> {
+        let plain = vec![
             ("x-server-from", format!("{:x}", self.from)),
             ("x-raft-to", format!("{:x}", self.to)),
             ("x-etcd-cluster-id", format!("{:x}", self.cluster)),
             ("x-server-version", self.version.to_owned()),
             ("x-min-cluster-version", "3.0.0".to_owned()),
             ("x-rusd-peer", "1".to_owned()),
-        ]
+        ];
+        [plain, proof(&self.key, self.cluster, self.from, self.to)].concat()
     }
 
     fn ask(self, port: u16, request: &str, body: &[u8]) -> String {
@@ -309,7 +313,7 @@ fn requests(good: Head, removed: u64, vote: &[u8]) -> Vec<(String, Head, &[u8], 
         (post(), from(removed), vote, "500", "error processing raft message"),
         (post(), other, vote, "412", "cluster ID mismatch"),
         (post(), good, vote, "500", HEARD),
-        (post(), from(7), b"\xff\xff", "400", "error unmarshalling raft message"),
+        (post(), from(7), vote, "404", "error sender not found"),
         ("GET /members/hashkv".to_owned(), good, b"{", "400", "error unmarshalling request"),
         ("POST /leases".to_owned(), good, b"\xff", "400", "error unmarshalling request"),
     ]
@@ -356,11 +360,17 @@ async fn pp_05_pp_08_pp_98_whoever_reaches_the_peer_port_changes_nothing() {
     let mut own = victims.cluster.patient_client(target.unwrap()).await;
     own.get("k", None).await.unwrap();
     let port = victims.cluster.peer_port(target.unwrap());
+    let leader = victims
+        .ids
+        .iter()
+        .position(|it| *it == victims.leader)
+        .unwrap();
     let good = Head {
         from: victims.leader,
         to: victims.ids[target.unwrap()],
         cluster: victims.cluster_id,
         version: "3.7.1",
+        key: private_key(&mut victims.cluster, leader),
     };
     let vote = Message {
         from: good.from,
@@ -388,16 +398,6 @@ async fn pp_05_pp_08_pp_98_whoever_reaches_the_peer_port_changes_nothing() {
 
     claim_to_have_forced(port, good, removed);
     victims.are_untouched("claims of a forced cluster").await;
-
-    // Somebody unknown may have been added a moment ago. Raft does not know him.
-    let before = victims.refused(MESSAGES, "stranger");
-    let (head, unknown) = (Head { from: 7, ..good }, Message { from: 7, ..vote });
-    let answer = head.ask(port, "POST /raft", &unknown.encode_to_vec());
-    assert!(answer.starts_with("HTTP/1.1 204"), "{answer}");
-    victims
-        .refuse(MESSAGES, "stranger", before, "a stranger's vote")
-        .await;
-    victims.are_untouched("a stranger").await;
 
     let crowd = crowd(port);
     let answer = ask(port, "GET /version", &[], b"");

@@ -21,6 +21,7 @@
 //! leadership when the leader stays, and what a handover keeps
 //! load       clients who remember what they asked and were told
 //! logs       the log lines that scripts wait for
+//! peer_keys  who may use the peer port
 //! probes     liveness and readiness before the first quorum
 //! shutdown   open calls after SIGTERM
 //! snapshots  which members send a snapshot to a client
@@ -46,6 +47,7 @@ mod load;
 mod logs;
 mod lost_data;
 mod membership;
+mod peer_keys;
 mod probes;
 mod read_lease;
 mod renewals;

@@ -1,7 +1,8 @@
-//! Requests for a peer stream, sent in the name of a member that was added and never starts (PP-12).
+//! Requests for a peer stream, sent in the name of a member without a key that never dials one itself (PP-12).
 
 use crate::support::PATIENCE;
 use crate::support::cluster::Cluster;
+use crate::support::impostor::Impostor;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::{Duration, Instant};
@@ -14,8 +15,17 @@ struct Dialer {
 impl Dialer {
     async fn new(cluster: &Cluster) -> Self {
         let mut client = cluster.patient_client(0).await;
-        let added = client.member_add(["http://127.0.0.1:1"], None).await;
-        let added = added.unwrap();
+        let impostor = Impostor::start().await;
+        impostor.joins(
+            client
+                .status()
+                .await
+                .unwrap()
+                .header()
+                .unwrap()
+                .cluster_id(),
+        );
+        let added = client.member_add([&impostor.url], None).await.unwrap();
         let (header, absent) = (added.header().unwrap(), added.member().unwrap().id());
         let request = format!(
             "GET /raft/stream/message/{absent:x} HTTP/1.1\r\nHost: any\r\nX-Server-Version: 3.7.0\r\n\
@@ -34,13 +44,14 @@ impl Dialer {
         stream
     }
 
-    /// The transport learns of a new member just after the response. Until then it answers 404, and peers dial again.
+    /// The transport learns of a new member just after the response. It answers 404 until then, and 412 until it
+    /// has dialed that member. Peers dial again.
     async fn first_stream(&self) -> TcpStream {
         let deadline = Instant::now() + PATIENCE;
         loop {
             let mut stream = self.dial();
             let status = status_of(&mut stream);
-            if !status.starts_with("HTTP/1.1 404") || Instant::now() > deadline {
+            if !status.starts_with("HTTP/1.1 4") || Instant::now() > deadline {
                 assert_eq!(status, "HTTP/1.1 200 OK");
                 return stream;
             }

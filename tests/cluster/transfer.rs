@@ -19,7 +19,7 @@ pub const SHORT_LOG: [&str; 2] = [
 ];
 
 /// Puts something into the log, though no revision, until that of a member has lost all that it has now.
-async fn cut_log(cluster: &mut Cluster, member: usize) {
+pub async fn cut_log(cluster: &mut Cluster, member: usize) {
     let mut client = cluster.patient_client(member).await;
     let deadline = Instant::now() + PATIENCE;
     while client.lease_grant(1, None).await.is_err() {

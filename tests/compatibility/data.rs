@@ -245,6 +245,27 @@ async fn directories_with_a_witness_open_whole() {
     open_all("witness-1", &["store"]).await;
 }
 
+/// The first build with a private key in the log, and a pin in the member's record.
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_with_a_peer_key_keep_it() {
+    open_all("peer-keys-1", &["store"]).await;
+    let directory = extracted(&PathBuf::from_iter([
+        RELEASES,
+        "peer-keys-1",
+        "data-store-killed.tar.gz",
+    ]));
+    let data = directory.path().join("data");
+    let key = || {
+        Log::open_read_only(&data.join("member/wal"))
+            .unwrap()
+            .private_key()
+            .unwrap()
+    };
+    let stored = key();
+    Server::start(&data, &Options::default()).stop();
+    assert_eq!(key(), stored);
+}
+
 /// The bound is in the storage of the stopped member, and only in the log of the killed one.
 #[tokio::test(flavor = "multi_thread")]
 async fn directories_with_a_bound_on_history_keep_it() {

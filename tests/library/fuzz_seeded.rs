@@ -109,6 +109,7 @@ seeded! {
     window
     certificates
     peer_pages
+    peer_headers
     peer_stream
     discovery
     console_values

@@ -110,7 +110,7 @@ impl Members {
         };
         for proposal in self.reconciler.proposals() {
             tracing::debug!(?proposal, "proposing a cluster state change");
-            let request = proposal.request(&self.config);
+            let request = self.reconciler.request(&proposal);
             let proposed = match proposal {
                 // The leader's business.
                 Proposal::Version(_) | Proposal::EndDowngrade => {

@@ -112,11 +112,6 @@ impl Participation {
         &self.config
     }
 
-    /// Whether this member has ever forced others out.
-    pub fn was_forced(&self) -> bool {
-        !self.config.former_peers.is_empty()
-    }
-
     /// Whether this member may serve clients.
     pub fn is_admitted(&self) -> bool {
         matches!(self.phase, Phase::Admitted)

@@ -3,7 +3,7 @@
 use crate::reconciler::MembersConfig;
 use crate::version::ClusterVersion;
 use rusd_proto::etcdserverpb::alarm_request::AlarmAction;
-use rusd_proto::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest};
+use rusd_proto::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest, Member};
 use rusd_proto::membershippb::{
     Attributes, ClusterMemberAttrSetRequest, ClusterVersionSetRequest, DowngradeInfoSetRequest,
 };
@@ -39,7 +39,11 @@ impl Proposal {
     }
 
     /// The request that asks for it, on behalf of the member that `config` describes.
-    pub fn request(&self, config: &MembersConfig) -> InternalRaftRequest {
+    pub(crate) fn request(
+        &self,
+        config: &MembersConfig,
+        members: &[Member],
+    ) -> InternalRaftRequest {
         let mut request = InternalRaftRequest::default();
         match self {
             Self::Publish => {
@@ -50,6 +54,7 @@ impl Proposal {
                         client_urls: config.client_urls.clone(),
                     }),
                     incarnation: Some(config.incarnation),
+                    pin: Some(config.pinner.pin(members)),
                 });
             }
             Self::Version(version) => {

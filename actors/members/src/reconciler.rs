@@ -10,9 +10,10 @@
 
 use crate::proposal::{Proposal, Subject};
 use crate::version::ClusterVersion;
+use rusd_messages::peer_keys::{Pinner, Recorded};
 use rusd_messages::{MemberId, Published, Role, RoleChanged, Term};
 use rusd_proto::Incarnation;
-use rusd_proto::etcdserverpb::{AlarmType, Member};
+use rusd_proto::etcdserverpb::{AlarmType, InternalRaftRequest, Member};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -31,6 +32,8 @@ pub struct MembersConfig {
     pub client_urls: Vec<String>,
     /// This start of the member; published.
     pub incarnation: Incarnation,
+    /// Makes its pin; published.
+    pub pinner: Arc<dyn Pinner>,
     /// The highest cluster version that this member can take part in.
     pub cluster_version: ClusterVersion,
 }
@@ -67,8 +70,10 @@ pub struct Reconciler {
     /// A publication of this incarnation has been applied.
     acknowledged: bool,
     joined: bool,
-    /// Others may lack this member's incarnation: a snapshot of etcd has none.
+    /// Others may lack this member's incarnation or its pin: a snapshot of etcd has neither, and release 1.3.0 drops pins.
     repeats: bool,
+    /// Whether the state has another pin than this member would publish now.
+    has_outdated_pin: bool,
 }
 
 impl Reconciler {
@@ -87,6 +92,7 @@ impl Reconciler {
             acknowledged: false,
             joined: false,
             repeats: false,
+            has_outdated_pin: false,
         }
     }
 
@@ -104,6 +110,12 @@ impl Reconciler {
             && others.any(|member| before.looks_like_etcd(member))
             && (before.incarnations != self.published.incarnations
                 || before.removed != self.published.removed);
+        let (own, now) = (self.config.member, &self.published);
+        let is_keyless = |state, id| id != own && Recorded::of(state, id) == Recorded::Keyless;
+        let mut ids = before.members.iter().map(|it| MemberId(it.id));
+        self.repeats |=
+            self.acknowledged && ids.any(|it| is_keyless(&before, it) && !is_keyless(now, it));
+        self.has_outdated_pin = now.pins.get(&own) != Some(&self.config.pinner.pin(&now.members));
         self.alarms
             .retain(|kind| !self.published.has_alarm_of(self.config.member, *kind));
         let member = self.config.cluster_version;
@@ -158,6 +170,11 @@ impl Reconciler {
         due
     }
 
+    /// The request that asks for a proposal.
+    pub fn request(&self, proposal: &Proposal) -> InternalRaftRequest {
+        proposal.request(&self.config, &self.published.members)
+    }
+
     /// Whether nothing waits for a tick.
     pub(crate) fn is_settled(&self) -> bool {
         self.missing().next().is_none()
@@ -166,8 +183,7 @@ impl Reconciler {
     /// What would have to be proposed for the state to say what it should.
     fn missing(&self) -> impl Iterator<Item = Proposal> {
         // Not before it has the state: what the others repeat in answer would be lost in a snapshot of etcd.
-        let is_due =
-            (!self.joined || self.repeats || self.was_overwritten()) && self.me().is_some();
+        let is_due = (!self.joined || self.repeats || self.is_outdated()) && self.me().is_some();
         let publish = is_due.then_some(Proposal::Publish);
         let version = self.decide_version().filter(|_| self.leads);
         let alarms = self.alarms.iter().map(|kind| Proposal::Alarm(*kind));
@@ -222,10 +238,10 @@ impl Reconciler {
             .find(|member| member.id == self.config.member.0)
     }
 
-    /// Whether this process was admitted again, after a copy had published its own attributes.
-    fn was_overwritten(&self) -> bool {
+    /// Whether the state names this process, but not its pin or its attributes. A copy may have published its own.
+    fn is_outdated(&self) -> bool {
         self.published.incarnations.get(&self.config.member) == Some(&self.config.incarnation)
-            && !self.is_published()
+            && (self.has_outdated_pin || !self.is_published())
     }
 
     fn is_published(&self) -> bool {

@@ -103,7 +103,7 @@ impl Supervision {
             .tick(now_ms, own, published, &links.connections.all())
         {
             Some(Step::Propose(mode)) => {
-                let mut request = Proposal::Publish.request(config);
+                let mut request = Proposal::Publish.request(config, &published.members);
                 mode.attach(&mut request);
                 self.switching = links.proposer.propose(request).ok();
             }

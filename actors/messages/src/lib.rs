@@ -36,6 +36,7 @@ pub mod mvcc;
 pub mod operations;
 mod overload;
 pub mod participation;
+pub mod peer_keys;
 pub mod peers;
 mod proposer;
 pub mod raft;

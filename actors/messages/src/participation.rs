@@ -31,6 +31,8 @@ pub struct FormerPeer {
     pub id: MemberId,
     /// Its peer URLs at the time.
     pub urls: Vec<String>,
+    /// Its pinned key at the time.
+    pub key: Option<crate::peer_keys::PublicKey>,
 }
 
 /// From the members actor or the consistency actor to Raft.

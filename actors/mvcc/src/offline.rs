@@ -34,6 +34,7 @@ pub fn former_peers(machine: &StateMachine, own: MemberId) -> Vec<FormerPeer> {
     let former = |member: &Member| FormerPeer {
         id: MemberId(member.id),
         urls: member.peer_ur_ls.clone(),
+        key: (machine.members().pins().get(&MemberId(member.id))).and_then(|it| it.public_key()),
     };
     others.map(former).collect()
 }

@@ -38,6 +38,8 @@ pub struct Details {
     pub peer_faults: Vec<(String, PeerFault)>,
     /// The IDs of the connected members to which a new connection fails.
     pub undialable: Vec<u64>,
+    /// The IDs of the members in whose names it accepts requests without a signature.
+    pub open_names: Vec<u64>,
     /// Whether its release admits a member that cannot be called back.
     pub knows_admission: bool,
     /// The IDs of the members that reject its `--auto-membership-token`.

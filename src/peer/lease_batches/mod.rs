@@ -8,13 +8,13 @@ mod wire;
 
 pub(super) use link::Link;
 
-use super::handshake::STRANGER;
-use super::responses::Answer;
-use super::server::{PeerServer, RequestBody};
+use super::remote::Remote;
+use super::responses::PeerBody;
+use super::server::RequestBody;
 use crate::api::Api;
 use futures_util::StreamExt;
 use http::header::CONNECTION;
-use http::{HeaderValue, Request, Response};
+use http::{HeaderValue, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use rusd_messages::MemoryBudget;
@@ -29,17 +29,13 @@ const BATCH_MAX: usize = 256;
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Answers the queries of a follower. At its bound, it stops reading them.
-pub(super) async fn serve(server: &PeerServer, request: Request<impl RequestBody>) -> Answer {
-    let (head, body) = request.into_parts();
-    let from = server.vetted_sender(&head.headers).await?;
-    let remote = server.peers.remote(from).ok_or(STRANGER)?;
+pub(super) fn serve(api: Arc<Api>, remote: &Remote, body: impl RequestBody) -> Response<PeerBody> {
     // The member's next link ends this one, and so does its removal.
     let (end, ended) = tokio::sync::oneshot::channel();
     *remote
         .lease_link
         .lock()
         .unwrap_or_else(PoisonError::into_inner) = Some(end);
-    let api = server.api.clone();
     let frames = wire::read(body, SILENCE_MAX, Query::decode)
         .map(move |(tag, query)| answer(api.clone(), tag, query))
         .buffer_unordered(MemoryBudget::of_process().clients.renewals)
@@ -50,7 +46,7 @@ pub(super) async fn serve(server: &PeerServer, request: Request<impl RequestBody
     response
         .headers_mut()
         .insert(CONNECTION, HeaderValue::from_static("close"));
-    Ok(response)
+    response
 }
 
 async fn answer(api: Arc<Api>, tag: u64, query: Query) -> wire::Record {

@@ -4,8 +4,8 @@
 //! catch up and asks it, catches up itself, and looks again: what has not changed here meanwhile has to be so there.
 
 use crate::api::{Caller, Context, Rpc};
-use crate::peer::comparison::{HASH_PATH, HashResponse, Hashed};
-use crate::peer::dial::{self, DialError, HASH_TIMEOUT};
+use crate::peer::comparison::{HashResponse, Hashed};
+use crate::peer::dial::{self, DialError};
 use crate::peer::remote::Remote;
 use crate::peer::shared::Shared;
 use crate::peer::snapshot::Pins;
@@ -140,11 +140,7 @@ impl Pair<'_> {
     async fn keys(&self) -> Result<(), Doubt> {
         let before = self.context.header().revision;
         self.linearize_there().await?;
-        let (connector, url) = (
-            &self.shared.identity.connector,
-            self.remote.url().ok_or(DialError::NoAddress)?,
-        );
-        let (.., body) = dial::get(connector, &url, HASH_PATH, "{}".into(), HASH_TIMEOUT).await?;
+        let body = self.remote.ask_hash("{}".into()).await?;
         let theirs: HashResponse =
             serde_json::from_slice(&body).map_err(|_| dial::reason(&body))?;
         let theirs = theirs.at(0);

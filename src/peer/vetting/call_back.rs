@@ -71,8 +71,9 @@ impl Vetted {
     }
 
     async fn probe(&self, url: &EtcdUrl) -> Option<HeaderMap> {
+        // The caller may have named the URL, so it gets no proof.
         let request = dial::compose(
-            self.request_headers(),
+            self.shared.identity.of_unsigned_request(),
             url,
             Method::GET,
             dial::PROBE_PATH,

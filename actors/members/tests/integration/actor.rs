@@ -48,6 +48,7 @@ fn with_supervised(
             name: "n1".to_owned(),
             client_urls: vec!["http://c:2379".to_owned()],
             incarnation: Incarnation::default(),
+            pinner: std::sync::Arc::new([1; 32]),
             cluster_version: ClusterVersion { major: 3, minor: 7 },
         };
         let ids = Arc::new(RequestIds::new(MemberId(0xa), 0));

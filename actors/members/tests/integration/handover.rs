@@ -27,6 +27,7 @@ fn leader(
         name: "n1".to_owned(),
         client_urls: Vec::new(),
         incarnation: Default::default(),
+        pinner: std::sync::Arc::new([1; 32]),
         cluster_version: ClusterVersion { major: 3, minor: 7 },
     };
     let started = rusd_members::start(&arbiter.handle(), config, Reply::ignored());

@@ -24,6 +24,7 @@ fn ids<'a>(args: &Args<'a>, name: &str) -> impl Iterator<Item = MemberId> + use<
 
 fn start(args: &Args) -> Participation {
     let former = |id: MemberId| FormerPeer {
+        key: None,
         id,
         urls: vec![id.to_string()],
     };

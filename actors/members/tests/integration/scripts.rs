@@ -36,6 +36,7 @@ impl Runner {
                 name: "n1".to_owned(),
                 client_urls: vec![URL.to_owned()],
                 incarnation: Incarnation::default(),
+                pinner: std::sync::Arc::new([1; 32]),
                 cluster_version: ClusterVersion { major: 3, minor },
             }),
             in_flight: Vec::new(),

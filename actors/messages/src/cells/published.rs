@@ -4,6 +4,7 @@
 use crate::MemberId;
 use rusd_proto::Incarnation;
 use rusd_proto::etcdserverpb as pb;
+use rusd_proto::membershippb::Pin;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Members, alarms and cluster version as of one applied entry.
@@ -15,6 +16,8 @@ pub struct Published {
     pub removed: BTreeSet<MemberId>,
     /// The newest start of each member, as far as they have made it known.
     pub incarnations: BTreeMap<MemberId, Incarnation>,
+    /// The key that each member has published with that start. etcd and release 1.3.0 have none.
+    pub pins: BTreeMap<MemberId, Pin>,
     /// Raised alarms, at most one of each kind for a member.
     pub alarms: Vec<pb::AlarmMember>,
     /// `major.minor.0`; None until a leader has decided it.

@@ -575,6 +575,7 @@ pub(crate) fn published(machine: &StateMachine) -> Published {
         members: machine.members().list().to_vec(),
         removed: machine.members().removed().collect(),
         incarnations: machine.members().incarnations().clone(),
+        pins: machine.members().pins().clone(),
         alarms: machine.alarms().list(AlarmType::None as i32),
         cluster_version: machine.members().cluster_version().map(str::to_owned),
         downgrade_target: machine.members().downgrade_target().map(str::to_owned),

@@ -104,8 +104,8 @@ impl Log {
 
     /// The members that this one has forced out, oldest first.
     pub fn former_peers(&self) -> Vec<FormerPeer> {
-        let bytes = self.engine.get(super::REGION, state::FORMER_PEERS_KEY);
-        state::decode_former_peers(&bytes.unwrap_or_default())
+        let get = |key| self.engine.get(super::REGION, key).unwrap_or_default();
+        state::decode_former_peers(&get(state::FORMER_PEERS_KEY), &get(state::FORMER_KEYS_KEY))
     }
 
     /// Step 1. Every entry is kept: an acknowledged write may be among those not known to be committed here.
@@ -130,12 +130,15 @@ impl Log {
         all.retain(|known| peers.iter().all(|peer| peer.id != known.id));
         all.extend_from_slice(peers);
         let newest = &all[all.len().saturating_sub(FORMER_PEERS_MAX)..];
-        let note = (state::FORMER_PEERS_KEY, state::encode_former_peers(newest));
+        let notes = [
+            (state::FORMER_PEERS_KEY, state::encode_former_peers(newest)),
+            (state::FORMER_KEYS_KEY, state::encode_former_keys(newest)),
+        ];
         let append = Append {
             must_sync: true,
             ..Append::default()
         };
-        self.writer().write_with(&append, &[note])
+        self.writer().write_with(&append, &notes)
     }
 
     /// Step 3. The storage has durably applied the whole log, and has `member` as its only member.

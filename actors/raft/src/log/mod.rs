@@ -32,6 +32,7 @@ pub mod force;
 mod import;
 mod inherited;
 mod lineage;
+mod private_key;
 mod purge;
 mod read_only;
 pub mod reader;

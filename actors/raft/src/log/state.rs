@@ -9,6 +9,8 @@
 //! | `incarnation` | number u64, mark u64 of the newest start |
 //! | `lost` | why the member may not start, as text: `removed by ID`, `forcing`, or the proof of a loss or a fork |
 //! | `former` | optional text, a line `ID URL` for each peer URL of a member that was forced out |
+//! | `former-keys` | optional: for each member that was forced out and had a pin, its id u64 and its public key of 32 bytes |
+//! | `key` | optional: the 32 bytes of the member's private Ed25519 key |
 //! | `inherited` | optional text: the apply mode at the start of the log, then the etcd version to report, if any |
 //! | `lineage` | optional protobuf: the last terms and admissions, as `rusd_messages::lineage::Lineage` |
 //! | `#` | secret of the log u64, serial number of the record u64 |
@@ -49,6 +51,8 @@ pub(crate) const LOST_KEY: &[u8] = b"lost";
 pub(crate) const INHERITED_KEY: &[u8] = b"inherited";
 pub(crate) const LINEAGE_KEY: &[u8] = b"lineage";
 pub(crate) const FORMER_PEERS_KEY: &[u8] = b"former";
+pub(crate) const FORMER_KEYS_KEY: &[u8] = b"former-keys";
+pub(crate) const PRIVATE_KEY_KEY: &[u8] = b"key";
 
 /// Under `lost` while `--force-new-cluster` is at work.
 pub(crate) const FORCING_NOTE: &str = "forcing";
@@ -254,14 +258,23 @@ fn parse_id(text: &str) -> Option<MemberId> {
 }
 
 pub(crate) fn encode_former_peers(peers: &[FormerPeer]) -> Vec<u8> {
-    let lines = peers.iter().flat_map(|FormerPeer { id, urls }| {
+    let lines = peers.iter().flat_map(|FormerPeer { id, urls, .. }| {
         let urls = urls.iter().filter(|url| !url.contains('\n'));
         urls.map(move |url| format!("{id} {url}\n"))
     });
     lines.collect::<String>().into_bytes()
 }
 
-pub(crate) fn decode_former_peers(bytes: &[u8]) -> Vec<FormerPeer> {
+pub(crate) fn encode_former_keys(peers: &[FormerPeer]) -> Vec<u8> {
+    let row = |it: &FormerPeer| Some([&it.id.0.to_be_bytes()[..], &it.key?].concat());
+    peers.iter().filter_map(row).flatten().collect()
+}
+
+pub(crate) fn decode_former_peers(bytes: &[u8], keys: &[u8]) -> Vec<FormerPeer> {
+    let key_of = |id: MemberId| {
+        let mut rows = keys.as_chunks::<40>().0.iter();
+        rows.find_map(|it| it.strip_prefix(&id.0.to_be_bytes())?.try_into().ok())
+    };
     let mut peers: Vec<FormerPeer> = Vec::new();
     for line in String::from_utf8_lossy(bytes).lines() {
         let (id, url) = line.split_once(' ').unwrap_or_default();
@@ -271,6 +284,7 @@ pub(crate) fn decode_former_peers(bytes: &[u8]) -> Vec<FormerPeer> {
             None => peers.push(FormerPeer {
                 id,
                 urls: vec![url.to_owned()],
+                key: key_of(id),
             }),
         }
     }
@@ -344,12 +358,14 @@ mod tests {
         let former = |id, urls: &[&str]| FormerPeer {
             id: MemberId(id),
             urls: urls.iter().map(ToString::to_string).collect(),
+            key: (urls.len() == 1).then_some([7; 32]),
         };
         let peers = [
             former(0xb2, &["http://a:1", "http://b:1"]),
             former(0xc3, &["http://c:1"]),
         ];
-        assert_eq!(decode_former_peers(&encode_former_peers(&peers)), peers);
+        let (urls, keys) = (encode_former_peers(&peers), encode_former_keys(&peers));
+        assert_eq!(decode_former_peers(&urls, &keys), peers);
 
         let serial = Serial::first().next();
         assert_eq!(Serial::decode(&serial.encode()), Some(serial));

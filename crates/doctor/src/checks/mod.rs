@@ -9,6 +9,7 @@ mod exposure;
 mod files;
 mod membership;
 mod one_sided;
+mod peer_keys;
 mod peer_urls;
 mod peers;
 mod refusals;
@@ -127,7 +128,10 @@ const CHECKS: [(&str, Check); 25] = [
         backup_layout::differences(cluster, found);
     }),
     ("backup-proof", backup::proof),
-    ("exposure", exposure::gateway),
+    ("exposure", |cluster, found| {
+        peer_keys::open_names(cluster, found);
+        exposure::gateway(cluster, found);
+    }),
 ];
 
 /// As [`diagnose_with`], without details.

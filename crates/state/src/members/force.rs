@@ -31,6 +31,7 @@ impl Members {
         for member in std::mem::take(&mut self.incarnations).into_keys() {
             batch.delete(tree_key(INCARNATION, member.0));
         }
+        self.pins.clear();
         if self.removed.remove(&id) {
             batch.delete(tree_key(REMOVED, id));
         }

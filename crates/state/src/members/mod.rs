@@ -8,7 +8,7 @@
 //! ```text
 //!   'm' id (u64 BE)   a member, as `etcdserverpb.Member`
 //!   'r' id (u64 BE)   an id that was removed
-//!   'i' id (u64 BE)   the newest incarnation of a member, as `membershippb.Incarnation`
+//!   'i' id (u64 BE)   the newest incarnation of a member and its pin, as `membershippb.StartRecord`
 //!   'l' id (u64 BE)   a learner that is listed as a voter
 //!   'a'               the apply modes, as text; absent if the log never had another mode than the newest
 //!   'v'               the cluster version
@@ -28,7 +28,9 @@ use rusd_proto::apply_mode::{Modes, Quirk};
 use rusd_proto::conf_change::{Change, ConfChange};
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::MemberId;
-use rusd_proto::membershippb::{ClusterMemberAttrSetRequest, DowngradeInfoSetRequest};
+use rusd_proto::membershippb::{
+    ClusterMemberAttrSetRequest, DowngradeInfoSetRequest, Pin, StartRecord,
+};
 use rusd_proto::{EtcdError, Incarnation};
 use rusd_storage::engine::{Direction, Engine, Tally, Tree, WriteBatch};
 
@@ -67,6 +69,7 @@ pub struct Members {
     members: Vec<Member>,
     removed: BTreeSet<u64>,
     incarnations: BTreeMap<MemberId, Incarnation>,
+    pins: BTreeMap<MemberId, Pin>,
     cluster_version: Option<String>,
     downgrade_target: Option<String>,
     /// Learners whose record says voter.
@@ -113,6 +116,11 @@ impl Members {
     /// The newest start of each member, as far as they have made it known.
     pub fn incarnations(&self) -> &BTreeMap<MemberId, Incarnation> {
         &self.incarnations
+    }
+
+    /// The key that each member has published.
+    pub fn pins(&self) -> &BTreeMap<MemberId, Pin> {
+        &self.pins
     }
 
     /// The version all members have, as `major.minor.0`; None until it is decided.
@@ -266,6 +274,7 @@ impl Members {
                 self.members.retain(|member| member.id != id.0);
                 self.removed.insert(id.0);
                 self.incarnations.remove(&id);
+                self.pins.remove(&id);
                 self.forget_unflagged(id.0, batch);
                 batch.delete(tree_key(MEMBER, id.0));
                 batch.delete(tree_key(INCARNATION, id.0));
@@ -304,9 +313,13 @@ impl Members {
             );
             return false;
         }
-        if let Some(now) = request.incarnation {
+        let kept = self.pins.remove(&id).filter(|_| is_admission);
+        if let Some(now @ Incarnation { number, mark }) = request.incarnation {
+            let pin = kept.or(request.pin);
             self.incarnations.insert(id, now);
-            batch.put(tree_key(INCARNATION, id.0), now.encode_to_vec());
+            self.pins.extend(pin.clone().map(|it| (id, it)));
+            let record = StartRecord { number, mark, pin };
+            batch.put(tree_key(INCARNATION, id.0), record.encode_to_vec());
         } else if self.incarnations.remove(&id).is_some() {
             // The member runs etcd again.
             batch.delete(tree_key(INCARNATION, id.0));
@@ -396,9 +409,11 @@ impl Members {
                         self.unflagged.insert(id);
                     }
                     INCARNATION => {
-                        let newest = Incarnation::decode(value);
-                        let newest = newest.map_err(|error| error.to_string())?;
-                        self.incarnations.insert(MemberId(id), newest);
+                        let StartRecord { number, mark, pin } =
+                            StartRecord::decode(value).map_err(|error| error.to_string())?;
+                        self.incarnations
+                            .insert(MemberId(id), Incarnation { number, mark });
+                        self.pins.extend(pin.map(|it| (MemberId(id), it)));
                     }
                     _ => return Err(format!("key {key:02x?}")),
                 }

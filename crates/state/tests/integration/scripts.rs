@@ -475,6 +475,7 @@ impl goldenscript::Runner for Runner {
                         client_urls: vec![args.word(2).to_owned()],
                     }),
                     incarnation: args.option::<String>("incarnation").parse().ok(),
+                    pin: None,
                 }),
                 ..Default::default()
             }),

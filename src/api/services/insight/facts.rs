@@ -115,6 +115,7 @@ impl Api {
         details.dead_peer_urls = Some(dead_peer_urls);
         details.peer_faults = peers.peer_faults();
         (details.undialable, details.knows_admission) = (undialable, true);
+        details.open_names = peers.unsigned_members();
         details.other_tokens = other_tokens.unwrap_or_default();
         details.membership = self.steering.get().map(|it| it.status());
         details.settings.clone_from(&setup.settings);

@@ -44,6 +44,9 @@ pub(crate) trait Observe: Send + Sync {
     /// What this member knows to be wrong with the others, by name.
     fn peer_faults(&self) -> Vec<(String, rusd_doctor::facts::PeerFault)>;
 
+    /// The members in whose names any caller can use the peer port.
+    fn unsigned_members(&self) -> Vec<u64>;
+
     /// The connected members to which a new connection fails.
     fn undialable(&self) -> BoxFuture<'_, Vec<u64>>;
 

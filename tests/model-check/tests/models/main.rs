@@ -5,6 +5,7 @@ mod check;
 mod early_apply;
 mod follower_read;
 mod log;
+mod peer_keys;
 mod raft;
 mod read_lease;
 mod reproposal;

@@ -371,6 +371,7 @@ impl Process {
                     member_id: self.member.0,
                     member_attributes: Some(Default::default()),
                     incarnation: Some(self.incarnation),
+                    pin: None,
                 });
             }
             let id = RequestId(world.random.within(2..u64::MAX));

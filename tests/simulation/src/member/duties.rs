@@ -136,6 +136,7 @@ impl Members {
             name: "m".to_owned(),
             client_urls: vec!["http://m:2379".to_owned()],
             incarnation,
+            pinner: std::sync::Arc::new([1; 32]),
             cluster_version: ClusterVersion { major: 3, minor: 6 },
         };
         Self {
@@ -317,7 +318,7 @@ impl Process {
             self.joined(host);
         }
         for proposal in self.members.reconciler.proposals() {
-            let request = proposal.request(&self.members.config);
+            let request = self.members.reconciler.request(&proposal);
             let is_leaders = matches!(proposal, rusd_members::Proposal::Version(_));
             let term = is_leaders.then_some(self.members.term);
             let (_, pending) = self.propose(Party::Members, request, term, host);

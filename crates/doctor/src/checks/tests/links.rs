@@ -91,3 +91,18 @@ fn the_member_with_the_odd_token_is_named_even_if_it_leads() {
         Some(Warning)
     );
 }
+
+#[test]
+fn a_name_that_any_member_accepts_unsigned_is_a_warning() {
+    let cluster = healthy(3);
+    let mut details = details(&cluster);
+    let level = |details: &_| {
+        level_of(
+            &crate::diagnose_with(&cluster, details),
+            "in the name of m3.",
+        )
+    };
+    assert_eq!(level(&details), None);
+    details.get_mut(&2).unwrap().open_names = vec![3];
+    assert_eq!(level(&details), Some(Warning));
+}
