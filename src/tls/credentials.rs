@@ -138,7 +138,7 @@ fn follow<T: 'static>(
     path.clone().map(follow).transpose()
 }
 
-fn read<T>(path: &Path, parse: Parse<T>) -> Result<T, String> {
+pub(super) fn read<T>(path: &Path, parse: Parse<T>) -> Result<T, String> {
     let mut bytes = Vec::new();
     let parsed = match File::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))

@@ -7,6 +7,7 @@
 //! | `verifier` | all that is asked of the other end's certificate, as rustls wants it |
 //! | `metrics` | which files cannot be reloaded |
 //! | `key_exchange`, `server_name` | key exchange groups and server names that Go accepts and rustls does not |
+//! | `shared_ca` | whether the peer port accepts the certificates of clients |
 //! | `attempt` | the log fields of a failed handshake |
 //! | `address`, `reverse_names` | whether a member comes from where its certificate says |
 //! | `self_signed` | certificates that a member makes for itself |
@@ -25,11 +26,13 @@ mod metrics;
 mod reverse_names;
 mod self_signed;
 mod server_name;
+mod shared_ca;
 mod verifier;
 
 pub use acceptor::Acceptor;
 pub use connector::Connector;
 pub use rusd_x509::{Authorities, Certificate, Revocations, Role};
+pub(crate) use shared_ca::accepts_clients_as_peers;
 
 pub(crate) use attempt::Attempt;
 pub(crate) use rusd_x509::Reason;

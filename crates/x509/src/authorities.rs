@@ -73,6 +73,16 @@ impl Authorities {
         self.by_subject.values().flatten()
     }
 
+    /// Whether a CA of `other` is in this bundle, or names one in it as its issuer.
+    pub fn covers_any_of(&self, other: &Self) -> bool {
+        let mut all = other.iter().flat_map(|der| Certificate::decode(der));
+        let same_key = |it: &Certificate<'_>| {
+            let named = self.decoded(it.subject.der);
+            named.iter().any(|own| own.public_key() == it.public_key())
+        };
+        all.any(|it| same_key(&it) || !it.is_self_issued() && !self.named(it.issuer.der).is_empty())
+    }
+
     /// The names by which a client that has several certificates chooses one.
     pub fn hints(&self) -> &[DistinguishedName] {
         &self.hints

@@ -14,7 +14,7 @@ use crate::config::{AutoMembership, Config};
 use crate::disk::membership::MembershipFiles;
 use crate::peer::Greeter;
 use crate::process;
-use crate::tls::Connector;
+use crate::tls::{self, Connector};
 use actix_rt::{Arbiter, System};
 use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
@@ -88,6 +88,7 @@ fn core_config(config: &Config, settings: &AutoMembership) -> autopilot::Config 
         list,
         cluster_token: config.cluster.token.clone(),
         has_discovery: settings.discovery.is_some(),
+        doubts_callers: settings.token.is_empty() && tls::accepts_clients_as_peers(&config.tls),
         archive: config.backup().map(|backup| ArchiveRules {
             restores: backup.restore_if_empty,
             quiet_ms: rusd_uploader::silence_ms(millis(backup.interval)),

@@ -57,6 +57,31 @@ func TestAJoinNeedsACertificateOfTheCA(t *testing.T) {
 	w.checkHistory(m...)
 }
 
+func TestAClientsCertificateTakesNoNameAtAnUnlistedURL(t *testing.T) {
+	t.Parallel()
+	ca := h.NewAuthority(t, "ca")
+	w, m := newSecureWorld(t, ca.Issue(t, "member"), 3)
+	w.start(m...)
+	w.settle(m...)
+	kill(m[2])
+	intruder := w.host()
+	intruder.Name = m[2].Name
+	w.startWith(intruder, append(ca.Issue(t, "client").Flags("peer-"), h.InitialCluster(m[0], m[1], intruder))...)
+	w.waits(intruder, "must also list or discover that URL")
+	w.keepWaiting(intruder)
+	w.lists(m[0], ids(m...)...)
+	kill(intruder)
+	w.replaceDisk(m[2], m...)
+
+	// The running members do not list the new name.
+	added := w.host()
+	w.listed = append(w.listed, added)
+	w.start(added)
+	w.waits(added, "rusdctl resize")
+	w.resize(w.listed...)
+	w.checkHistory(w.listed...)
+}
+
 func TestWithoutCredentialsOnlyLoopbackWorks(t *testing.T) {
 	namespace.Run(t, syscall.CLONE_NEWNET, func(t *testing.T) {
 		namespace.IP(t, "link set lo up")

@@ -1,5 +1,6 @@
 //! Which waiting process gets an intended name.
 
+use super::doubt::NOT_LISTED;
 use super::leading::{reseat, revised};
 use super::{Answer, Autopilot, Decision, Listed, Member, Report, State, Task, View};
 use rusd_proto::rusdpb::{MembershipIntent, MembershipSeat};
@@ -124,11 +125,12 @@ impl Autopilot {
 
     /// Why an intended name has no member.
     pub(super) fn vacancy(&self, view: &View, name: &str) -> String {
-        let Some(report) = self.peers.reports().find(|it| it.own.name == name) else {
+        let Some(report) = self.peers.claims().find(|it| it.own.name == name) else {
             return format!("{name} is intended, but no process of that name has asked to join");
         };
         let urls = &report.own.urls;
         match (self.peers.answer_at(urls), self.occupant(view, urls, 0)) {
+            _ if !self.may_poll(report) => format!("{name} at {} {NOT_LISTED}", urls.join(",")),
             (Some(Answer::Failed(error)), _) => {
                 format!("{name} cannot be reached at {}: {error}", urls.join(","))
             }

@@ -193,8 +193,12 @@ impl Autopilot {
             )
         } else {
             let urls = self.config.own.urls.join(",");
+            let listed = match self.config.doubts_callers {
+                true => " Without --auto-membership-token, it must also list or discover that URL.",
+                false => "",
+            };
             format!(
-                "the leader {by} has yet to add this member, and must reach it at {urls}. See `rusdctl doctor`"
+                "the leader {by} has yet to add this member, and must reach it at {urls}.{listed} See `rusdctl doctor`"
             )
         }
     }

@@ -20,6 +20,9 @@ pub(super) fn revised(
         version: intent.version.saturating_add(1),
         ..intent.clone()
     };
+    for seat in &mut next.seats {
+        seat.is_new &= !view.get(seat.member).is_some_and(|it| it.has_started);
+    }
     edit(&mut next);
     next.leaving
         .retain(|id| *id != 0 && !view.removed.contains(id));
@@ -42,6 +45,7 @@ pub(super) fn reseat(intent: &mut MembershipIntent, name: &str, member: u64) {
         None => intent.seats.push(MembershipSeat {
             name: name.to_owned(),
             member,
+            is_new: false,
         }),
     }
 }
@@ -124,6 +128,7 @@ impl Autopilot {
         let seat = |it: &&Member| MembershipSeat {
             name: it.name.clone(),
             member: it.id,
+            is_new: false,
         };
         let intent = MembershipIntent {
             history,
@@ -257,7 +262,9 @@ fn follow_operator(view: &View, intent: &MembershipIntent) -> Option<(Task, Deci
     for seat in &intent.seats {
         let is_renamed = view.get(seat.member).is_some_and(|it| it.name != seat.name);
         if is_renamed || view.removed.contains(&seat.member) {
-            let next = revised(view, intent, |next| next.seats.retain(|it| it != seat));
+            let next = revised(view, intent, |next| {
+                next.seats.retain(|it| it.name != seat.name)
+            });
             let verb = if is_renamed { "renamed" } else { "removed" };
             let decision = Decision::new(
                 format!("drop the name {} until the next resize", seat.name),

@@ -22,6 +22,7 @@ mod admission;
 mod archive;
 mod bootstrap;
 mod causes;
+mod doubt;
 mod empty;
 mod health;
 mod leading;
@@ -64,6 +65,8 @@ pub struct Config {
     pub cluster_token: String,
     /// Whether `--auto-membership-discovery` is set.
     pub has_discovery: bool,
+    /// Whether a client could pose as a member: there is no token, and its certificate is valid on the peer port.
+    pub doubts_callers: bool,
     /// None without `--backup-url`.
     pub archive: Option<ArchiveRules>,
     /// `--election-timeout`.
@@ -251,13 +254,13 @@ impl Autopilot {
             } else {
                 notes.ticket
             },
+            peers: Peers::new(config.doubts_callers),
             config,
             notes,
             owner,
             phase,
             started_ms: now_ms,
             now_ms,
-            peers: Peers::default(),
             known_urls: BTreeSet::new(),
             archive: archive::Watch::default(),
             health: health::Health::default(),
@@ -293,7 +296,10 @@ impl Autopilot {
             }
             Input::Called(report) if report.process == self.config.process => {}
             Input::Called(report) => self.peers.called(*report, self.now_ms),
-            Input::Answered(target, answers) => self.peers.answered(target, answers),
+            Input::Answered(target, answers) => {
+                let answers = self.believed(&target, answers);
+                self.peers.answered(target, answers);
+            }
             Input::Listed(listing) => self.archive.listed(listing, self.now_ms),
             Input::Done(outcome) => self.finish(outcome),
             Input::Damaged(reason) => self.damaged(reason),
@@ -522,7 +528,7 @@ impl Autopilot {
                 |it: &Report| Some(format!("{} waits: {}", it.own.name, it.waiting.as_ref()?));
             status.waiting = self
                 .peers
-                .reports()
+                .claims()
                 .filter(|it| it.view().is_none())
                 .filter_map(waits)
                 .collect();

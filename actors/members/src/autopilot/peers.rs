@@ -2,7 +2,7 @@
 //!
 //! A response proves who listens at a URL. A request proves only that its sender runs.
 
-use super::{Listed, Member, Report, View};
+use super::{Member, Report, View};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most URLs that are polled, and the most callers that are remembered.
@@ -45,12 +45,21 @@ impl Answer {
 /// Each entry has the time of its request.
 #[derive(Debug, Default)]
 pub(super) struct Peers {
+    /// Whether the reports in requests decide nothing.
+    doubts_callers: bool,
     in_flight: BTreeMap<Target, u64>,
     answers: BTreeMap<Target, (u64, Vec<Answer>)>,
     callers: BTreeMap<u64, (u64, Report)>,
 }
 
 impl Peers {
+    pub(super) fn new(doubts_callers: bool) -> Self {
+        Self {
+            doubts_callers,
+            ..Self::default()
+        }
+    }
+
     /// The targets to ask now. Each has at most one request in flight.
     pub(super) fn due(
         &mut self,
@@ -121,19 +130,27 @@ impl Peers {
             .is_some_and(|it| it.process == report.process)
     }
 
-    pub(super) fn callers(&self) -> impl Iterator<Item = &Listed> {
-        self.callers.values().map(|it| &it.1.own)
+    pub(super) fn callers(&self) -> impl Iterator<Item = &Report> {
+        self.callers.values().map(|it| &it.1)
     }
 
-    /// The newest report of each process.
+    /// The newest report of each process that is believed.
     pub(super) fn reports(&self) -> impl Iterator<Item = &Report> + Clone {
+        self.newest(!self.doubts_callers)
+    }
+
+    /// The same with all callers, for an operator.
+    pub(super) fn claims(&self) -> impl Iterator<Item = &Report> + Clone {
+        self.newest(true)
+    }
+
+    fn newest(&self, with_callers: bool) -> impl Iterator<Item = &Report> + Clone {
+        let callers = self.callers.values().filter(|_| with_callers);
         let answered = self
             .answers
             .values()
             .flat_map(|(ms, all)| all.iter().filter_map(|it| Some((*ms, it.report()?))));
-        let mut all: Vec<_> = answered
-            .chain(self.callers.values().map(|it| (it.0, &it.1)))
-            .collect();
+        let mut all: Vec<_> = answered.chain(callers.map(|it| (it.0, &it.1))).collect();
         all.sort_by_key(|(ms, report)| (report.process, std::cmp::Reverse(*ms)));
         all.dedup_by_key(|it| it.1.process);
         all.into_iter().map(|it| it.1)

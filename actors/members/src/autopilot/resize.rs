@@ -78,6 +78,7 @@ impl Autopilot {
             MembershipSeat {
                 name: name.clone(),
                 member: held.map_or_else(present, |it| it.member),
+                is_new: held.map_or_else(|| present() == 0, |it| it.is_new),
             }
         };
         let seats: Vec<MembershipSeat> = wanted.iter().map(seat).collect();
@@ -137,7 +138,7 @@ impl Autopilot {
             |list: &Vec<Listed>| Some(list.get(..size)?.iter().map(|it| it.name.clone()).collect());
         let others = self
             .peers
-            .reports()
+            .claims()
             .filter(|it| it.cluster_token == self.config.cluster_token);
         let mut lists: BTreeSet<Vec<String>> = others
             .map(|it| &it.list)

@@ -44,8 +44,11 @@ impl Autopilot {
             let callers = self
                 .peers
                 .callers()
-                .filter(|_| view.leads())
-                .flat_map(|it| &it.urls);
+                .filter(|it| view.leads() && self.may_poll(it))
+                .flat_map(|it| &it.own.urls);
+            let needs_discovery = self.config.has_discovery && self.config.doubts_callers;
+            let has_callers = self.peers.callers().next().is_some();
+            targets.extend((needs_discovery && has_callers).then_some(Target::Discovery));
             let urls = view.members.iter().flat_map(|it| &it.urls).chain(callers);
             targets.extend(urls.chain(&self.config.own.urls).cloned().map(Target::Url));
         }

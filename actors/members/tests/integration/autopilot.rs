@@ -1,6 +1,7 @@
 //! Golden scripts of the core of `--auto-membership`. This process is m1, and member N is named mN and listens at uN.
 //!
-//! - `new [list=N] [data] [removed] [replacements=N] [archive=keep|restore]` starts it. Data is of history 7.
+//! - `new [list=N] [data] [removed] [replacements=N] [archive=keep|restore] [doubts=yes]` starts it. Data is of
+//!   history 7.
 //! - `peer N silent|etcd|empty|unusable|running` sets what uN answers. Its options are `name=`, `list=`, `history=`,
 //!   `open=NAME`, `off=REASON`, and `agrees` to record whatever m1 has recorded. An empty peer's ticket is 10 + N, in
 //!   hex. With `sees=VOTERS` it leads a cluster of its own, which `elsewhere=yes` puts at other URLs. `token=` is its
@@ -72,6 +73,7 @@ fn cluster(args: &Args) -> View {
         .map(|member| MembershipSeat {
             name: listed(member).name,
             member,
+            is_new: false,
         })
         .collect();
     let intent = MembershipIntent {
@@ -125,6 +127,7 @@ impl Runner {
                 restores: it == "restore",
                 quiet_ms: 20_000,
             }),
+            doubts_callers: args.text("doubts").is_some(),
             election_ms: 1_000,
             timeout_ms: 5_000,
             ..Config::default()
@@ -359,4 +362,4 @@ impl goldenscript::Runner for Runner {
     }
 }
 
-rusd_kit::run_dir!("tests/autopilot", Runner::default(), [archive bootstrap copies replacement resize unusable_data]);
+rusd_kit::run_dir!("tests/autopilot", Runner::default(), [archive bootstrap copies doubted_callers replacement resize unusable_data]);
