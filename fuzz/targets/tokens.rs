@@ -3,6 +3,7 @@
 use super::{Case, Outcome, Target};
 use rusd_auth::Jwt;
 use rusd_messages::Index;
+use rusd_messages::auth::SignedLogin;
 use rusd_messages::cells::simple_tokens::SimpleTokens;
 
 /// See the module.
@@ -18,9 +19,14 @@ fn issue() -> (SimpleTokens, Jwt, Case) {
     let (simple, secret, login) = (SimpleTokens::default(), "abcdefghijklmnop", Index(42));
     simple.issue(login, "ann", secret, 0);
     let jwt = Jwt::new("HS256".parse().unwrap(), Some(&[7; 32]), None).unwrap();
+    let signed = SignedLogin {
+        user: "ann".into(),
+        revision: 3,
+        password: Some([5; 16]),
+    };
     let tokens = [
         SimpleTokens::text(secret, login),
-        jwt.sign("ann", 3, 1).unwrap(),
+        jwt.sign(&signed, 1).unwrap(),
     ];
     (simple, jwt, tokens.map(String::into_bytes).into())
 }
@@ -35,7 +41,7 @@ fn run(parts: &[Vec<u8>]) -> Outcome {
     for token in parts {
         let user = simple
             .user(token, 0, 1)
-            .or_else(|| Some(jwt.verify(token, 0)?.user));
+            .or_else(|| Some(jwt.verify(token, 0)?.login.user));
         assert_eq!(user.as_deref(), issued.contains(token).then_some("ann"));
         if user.is_none() {
             outcome = Outcome::Refused;

@@ -1,5 +1,6 @@
 //! Who calls: what the listener knew of the connection, and what the call's metadata said.
 
+use super::auth::Proof;
 pub use crate::net::{Certificate, Peer, PeerAddress};
 use bytes::Bytes;
 use std::fmt;
@@ -14,13 +15,15 @@ pub struct Caller {
     /// What says who it is: the metadata `token`, or else `authorization`.
     pub token: Option<Bytes>,
     /// The user that an earlier step of the same call has proved it to be: a wait may outlast a token.
-    pub proven_user: Option<Arc<str>>,
+    pub proven_user: Option<Arc<Proof>>,
     /// When it stops waiting, if it said so (G-13).
     pub deadline: Option<Instant>,
     /// Whether it wants no answer from a member that knows of no leader (G-04).
     pub requires_leader: bool,
     /// Whether it wants a snapshot of this member as it is, which may lack acknowledged writes.
     pub accepts_stale_snapshot: bool,
+    /// Whether it passes the events of its watches to other users, as a proxy does.
+    pub shares_events: bool,
     /// The API version it says it speaks (G-05).
     pub api_version: ApiVersion,
     /// The span of the client that it belongs to, if tracing is on (O-19).
@@ -47,11 +50,22 @@ impl Caller {
     /// For one local call at a relaying member, whose own users and roles may be stale.
     pub(crate) fn set_authorized_by_peer(&mut self, user: Arc<str>) {
         self.token = Some(Bytes::from_static(AUTHORIZED_BY_PEER));
-        self.proven_user = Some(user);
+        self.proven_user = Some(Proof::of_name(user));
     }
 
     pub(crate) fn is_authorized_by_peer(&self) -> bool {
         self.proven_user.is_some() && self.token.as_deref() == Some(AUTHORIZED_BY_PEER)
+    }
+
+    /// Whether it has anything that could name a user.
+    pub(super) fn has_credentials(&self) -> bool {
+        self.token.is_some() || self.proven_user.is_some() || self.peer.certificate.is_some()
+    }
+
+    /// The token without its scheme.
+    pub(super) fn bare_token(&self) -> Option<&[u8]> {
+        let token = self.token.as_deref()?;
+        Some(token.strip_prefix(b"Bearer ").unwrap_or(token))
     }
 
     /// For a forwarded call: the certificate is that of a proxy or a browser, and does not authenticate.
@@ -79,6 +93,7 @@ impl Caller {
             deadline: None,
             requires_leader: false,
             accepts_stale_snapshot: false,
+            shares_events: false,
             api_version: ApiVersion::Unknown,
             trace: None,
         }

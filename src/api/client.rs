@@ -113,10 +113,9 @@ impl Api {
     /// The user for [`Client::of`], where the request has not been authorized yet. A caller without a token needs no
     /// look-up unless it has a certificate.
     pub fn client_user(&self, caller: &Caller) -> Option<Arc<str>> {
-        let has_credentials = caller.token.is_some()
-            || caller.proven_user.is_some()
-            || caller.peer.certificate.is_some();
-        has_credentials.then(|| self.context.user_of(caller))?
+        caller
+            .has_credentials()
+            .then(|| self.context.user_of(caller))?
     }
 }
 

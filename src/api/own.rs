@@ -55,6 +55,9 @@ macro_rules! own_rpcs {
             LimitDelete = "LimitDelete", "policy/limit/delete", Root,
                 limit_delete as limit_delete: LimitDeleteRequest -> LimitDeleteResponse;
         }
+        Session = "rusdpb.Session", session_server::SessionServer {
+            SessionEnd = "End", "session/end", User, end as session_end: SessionEndRequest -> SessionEndResponse;
+        }
         Usage = "rusdpb.Usage", usage_server::UsageServer {
             UsageSizes = "Sizes", "usage/sizes", Root, sizes as usage_sizes: SizesRequest -> SizesResponse;
             UsageActivity = "Activity", "usage/activity", Root,
@@ -70,6 +73,7 @@ pub(crate) use own_rpcs;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Access {
     Root,
+    User,
 }
 
 macro_rules! names {
@@ -171,9 +175,11 @@ impl Method for OwnRpc {
     }
 
     async fn authorize(self, auth: Authorizer<'_>, caller: &Caller) -> Result<(), EtcdError> {
-        match self.access() {
-            Access::Root => auth.authorize(caller, |may| may.root()).await.map(drop),
-        }
+        let verdict = auth.authorize(caller, |may| match self.access() {
+            Access::Root => may.root(),
+            Access::User => may.authenticated(),
+        });
+        verdict.await.map(drop)
     }
 }
 

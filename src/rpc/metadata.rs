@@ -6,6 +6,7 @@ use crate::api::{ApiVersion, Caller, Peer, snapshot};
 use crate::listen::memory::SMALL_BYTES;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue};
+use rusd_messages::watch::SHARED_METADATA;
 use rusd_proto::EtcdError;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,6 +19,7 @@ struct Known<'a> {
     encoding: Option<&'a HeaderValue>,
     has_leader: Option<&'a HeaderValue>,
     snapshot: Option<&'a HeaderValue>,
+    shared_watch: Option<&'a HeaderValue>,
     api_version: Option<&'a HeaderValue>,
     trace_parent: Option<&'a HeaderValue>,
     token: Option<&'a HeaderValue>,
@@ -41,6 +43,7 @@ impl<'a> Known<'a> {
                 "authorization" => &mut known.authorization,
                 "grpcgateway-accept" => &mut known.forwarded,
                 snapshot::METADATA => &mut known.snapshot,
+                SHARED_METADATA => &mut known.shared_watch,
                 _ => continue,
             };
             field.get_or_insert(value);
@@ -93,6 +96,7 @@ impl Metadata {
             accepts_stale_snapshot: known
                 .snapshot
                 .is_some_and(|it| it == snapshot::SERIALIZABLE),
+            shares_events: known.shared_watch.is_some(),
             api_version: small(known.api_version).map_or(ApiVersion::Unknown, |value| {
                 ApiVersion::of(value.as_bytes())
             }),

@@ -102,6 +102,7 @@ const ROOMS: &[Room] = &[
             "base64",
             "bytes",
             "prost",
+            "sha2",
             "thiserror",
             "tracing",
         ],

@@ -92,13 +92,9 @@ impl AuthActor {
                     core.applied(id, result, auth);
                 });
             }
-            Effect::Sign {
-                user,
-                revision,
-                reply,
-            } => {
+            Effect::Sign { login, reply } => {
                 let keys = self.keys.as_ref();
-                let token = keys.and_then(|keys| keys.sign(&user, revision));
+                let token = keys.and_then(|keys| keys.sign(&login));
                 reply.send(token.ok_or(EtcdError::VerifyOnly));
             }
             Effect::Answer(reply, answer) => reply.send(answer),

@@ -12,7 +12,7 @@
 use crate::scheduler::Scheduler;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use rusd_messages::auth::{HashPassword, Login, Password};
+use rusd_messages::auth::{HashPassword, Login, Password, SignedLogin};
 use rusd_messages::cells::simple_tokens::SimpleTokens;
 use rusd_messages::{Overload, Reply};
 use rusd_proto::etcdserverpb::{InternalAuthenticateRequest, InternalRaftRequest};
@@ -77,10 +77,8 @@ pub enum Effect {
     Propose(JobId, Box<InternalRaftRequest>),
     /// Answer with a signed token.
     Sign {
-        /// The user.
-        user: String,
-        /// An auth revision at which the password was the user's.
-        revision: u64,
+        /// The user and the verified password, with an auth revision at which that was the user's.
+        login: SignedLogin,
         /// Gets the token.
         reply: Reply<Result<String, EtcdError>>,
     },
@@ -312,8 +310,11 @@ impl Core {
             TokenKind::Signed => self.effects.extend([
                 Effect::ReloadKeys,
                 Effect::Sign {
-                    user: attempt.login.user,
-                    revision: auth.revision(),
+                    login: SignedLogin {
+                        password: auth.fingerprint(&attempt.login.user),
+                        user: attempt.login.user.into(),
+                        revision: auth.revision(),
+                    },
                     reply: attempt.login.reply,
                 },
             ]),

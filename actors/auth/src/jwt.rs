@@ -1,26 +1,26 @@
-//! Signed tokens (A-05), with etcd's claims. The time is an argument, in seconds since the epoch.
+//! Signed tokens (A-05), with etcd's claims and one of rusd's. The time is an argument, in seconds since the epoch.
 
 use crate::SignMethod;
 use crate::sign_method::{PrivateKey, PublicKey};
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
 use parking_lot::RwLock;
+use rusd_messages::auth::SignedLogin;
 use serde_json::{Map, Value, json};
 use std::collections::HashMap;
 use std::fmt;
 use std::ops::Range;
-use std::sync::Arc;
 
 /// So many tokens are remembered as verified; then all are verified anew.
 const VERIFIED_MAX: usize = 16_384;
+/// The claim with the fingerprint of the password, in base64.
+const FINGERPRINT: &str = "rusd_fingerprint";
 
 /// What a token says.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claims {
     /// Whose it is.
-    pub user: Arc<str>,
-    /// The auth revision when it was issued.
-    pub revision: u64,
+    pub login: SignedLogin,
     valid_s: Range<i64>,
 }
 
@@ -57,7 +57,7 @@ impl Jwt {
             verified: RwLock::default(),
         };
         let trial = jwt
-            .sign("", 0, 0)
+            .seal(&jwt.header(), r#"{"username":"","revision":0}"#)
             .and_then(|token| jwt.decode(token.as_bytes()));
         if jwt.private.is_some() && trial.is_none() {
             return Err(
@@ -69,10 +69,17 @@ impl Jwt {
     }
 
     /// A token; None without a private key.
-    pub fn sign(&self, user: &str, revision: u64, expires_s: i64) -> Option<String> {
-        let claims = json!({ "username": user, "revision": revision, "exp": expires_s });
-        let header = json!({ "alg": self.method.name(), "typ": "JWT" });
-        self.seal(&header.to_string(), &claims.to_string())
+    pub fn sign(&self, login: &SignedLogin, expires_s: i64) -> Option<String> {
+        let mut claims =
+            json!({ "username": *login.user, "revision": login.revision, "exp": expires_s });
+        if let Some(password) = login.password {
+            claims[FINGERPRINT] = BASE64.encode(password).into();
+        }
+        self.seal(&self.header(), &claims.to_string())
+    }
+
+    fn header(&self) -> String {
+        json!({ "alg": self.method.name(), "typ": "JWT" }).to_string()
     }
 
     fn seal(&self, header: &str, claims: &str) -> Option<String> {
@@ -110,9 +117,16 @@ impl Jwt {
             return None;
         }
         let time = |name, absent| claims.get(name).map_or(Some(absent), seconds);
+        let password = match claims.get(FINGERPRINT) {
+            Some(claim) => Some(BASE64.decode(claim.as_str()?).ok()?.try_into().ok()?),
+            None => None,
+        };
         Some(Claims {
-            user: claims.get("username")?.as_str()?.into(),
-            revision: claims.get("revision")?.as_f64()? as u64,
+            login: SignedLogin {
+                user: claims.get("username")?.as_str()?.into(),
+                revision: claims.get("revision")?.as_f64()? as u64,
+                password,
+            },
             valid_s: time("nbf", i64::MIN)?..time("exp", i64::MAX)?,
         })
     }
@@ -143,12 +157,20 @@ mod tests {
         Jwt::new(method.parse()?, Some(secret), None)
     }
 
+    fn login() -> SignedLogin {
+        SignedLogin {
+            user: "ann".into(),
+            revision: 7,
+            password: Some([3; 16]),
+        }
+    }
+
     #[test]
     fn a_05_a_token_that_is_remembered_expires_all_the_same() {
         let jwt = jwt("HS256", &[1; 64]).unwrap();
-        let token = jwt.sign("ann", 7, 100).unwrap();
+        let token = jwt.sign(&login(), 100).unwrap();
         let claims = jwt.verify(token.as_bytes(), 99).unwrap();
-        assert_eq!((&*claims.user, claims.revision), ("ann", 7));
+        assert_eq!(claims.login, login());
         assert_eq!(jwt.verify(token.as_bytes(), 100), None);
     }
 
@@ -179,6 +201,8 @@ mod tests {
             r#""nbf":51"#,
             r#""username":null"#,
             r#""revision":"7""#,
+            r#""rusd_fingerprint":null"#,
+            r#""rusd_fingerprint":"AAAA""#,
         ] {
             assert!(!accepts(header, &with(bad)), "{bad}");
         }
@@ -192,7 +216,7 @@ mod tests {
     fn a_05_key_and_method_are_the_configured_ones() {
         let ours = jwt("HS256", &[1; 64]).unwrap();
         for other in [jwt("HS256", &[2; 64]), jwt("HS384", &[1; 64])] {
-            let token = other.unwrap().sign("root", 7, 100).unwrap();
+            let token = other.unwrap().sign(&login(), 100).unwrap();
             assert_eq!(ours.verify(token.as_bytes(), 0), None);
         }
         assert!(jwt("HS256", b"").is_err());

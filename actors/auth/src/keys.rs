@@ -3,7 +3,7 @@
 
 use crate::Jwt;
 use arc_swap::ArcSwap;
-use rusd_messages::auth::TokenVerifier;
+use rusd_messages::auth::{SignedLogin, TokenVerifier};
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -30,17 +30,16 @@ impl SigningKeys {
     }
 
     /// None without a private key.
-    pub(crate) fn sign(&self, user: &str, revision: u64) -> Option<String> {
+    pub(crate) fn sign(&self, login: &SignedLogin) -> Option<String> {
         let expires_s = unix_seconds_in(self.ttl);
-        self.published.load().sign(user, revision, expires_s)
+        self.published.load().sign(login, expires_s)
     }
 }
 
 impl TokenVerifier for SigningKeys {
-    fn verify(&self, token: &[u8]) -> Option<(Arc<str>, u64)> {
+    fn verify(&self, token: &[u8]) -> Option<SignedLogin> {
         let now_s = unix_seconds_in(Duration::ZERO);
-        let claims = self.published.load().verify(token, now_s)?;
-        Some((claims.user, claims.revision))
+        Some(self.published.load().verify(token, now_s)?.login)
     }
 }
 

@@ -46,8 +46,19 @@ pub struct ReloadKeys {
 
 /// The published key for signed tokens. Requests use it without sending a message.
 pub trait TokenVerifier: fmt::Debug + Send + Sync {
-    /// The user and the auth revision of a token that is valid now.
-    fn verify(&self, token: &[u8]) -> Option<(Arc<str>, u64)>;
+    /// None unless the token is valid now.
+    fn verify(&self, token: &[u8]) -> Option<SignedLogin>;
+}
+
+/// The login that a signed token stands for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SignedLogin {
+    /// The name of the user.
+    pub user: Arc<str>,
+    /// The auth revision when the token was issued.
+    pub revision: u64,
+    /// The fingerprint of the password that was verified. Tokens of etcd and of other issuers have none.
+    pub password: Option<[u8; 16]>,
 }
 
 /// Where a password comes from.

@@ -22,6 +22,10 @@ pub use crate::cells::watch_demand::{self as demand, WatchDemand};
 pub use events::{EventBudget, Unread};
 pub use response::{Content, Events, Response, WatchRefusal};
 
+/// The metadata with which a proxy marks a stream whose events it passes to other users. A member ends such a stream
+/// whenever anybody loses read access.
+pub const SHARED_METADATA: &str = "rusd-shared-watch";
+
 use bytes::Bytes;
 use rusd_proto::etcdserverpb as pb;
 use std::sync::Arc;

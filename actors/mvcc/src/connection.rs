@@ -13,6 +13,7 @@ use rusd_proto::EtcdError;
 use rusd_state::snapshot::Pin;
 use rusd_storage::engine::missed_recently;
 use std::sync::Arc;
+use tokio::sync::watch;
 
 /// Hands a started actor what it works with.
 pub(crate) struct Connect {
@@ -23,6 +24,7 @@ pub(crate) struct Connect {
     pub(crate) hasher: CompactionHasher,
     pub(crate) switched: Port<StateSwitched>,
     pub(crate) status: Arc<RaftStatus>,
+    pub(crate) access_changes: watch::Sender<()>,
 }
 
 impl actix::Message for Connect {
@@ -76,6 +78,7 @@ impl Connect {
         match effect {
             // Performed by the actor itself.
             Effect::Published { .. } => {}
+            Effect::AccessChanged => self.access_changes.send_replace(()),
             Effect::Applied(applied) => expect_open(links.applied.deliver(applied)),
             Effect::Members(changed) => {
                 for port in &links.members {

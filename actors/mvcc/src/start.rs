@@ -152,6 +152,8 @@ pub struct Publications {
     pub auth: AuthViews,
     /// The simple tokens that were issued through the log.
     pub tokens: Arc<SimpleTokens>,
+    /// Signals each change of users or roles, and each sign-out.
+    pub access_changes: watch::Sender<()>,
     /// The leases that exist, to be renewed in place.
     pub live_leases: Arc<LiveLeases>,
     /// Since when the thread is waited for. While it sleeps, this is the time of its next tick.
@@ -201,6 +203,7 @@ pub fn start_with(
         published: Arc::new(ArcSwap::from_pointee(published(&machine))),
         auth: machine.auth_views(),
         tokens: Arc::default(),
+        access_changes: watch::Sender::default(),
         live_leases: Arc::default(),
         ticked: Arc::default(),
     };
@@ -266,6 +269,7 @@ impl Started {
                 .budgeted(MemoryBudget::of_process()),
             index: IndexGauge::new(MemoryBudget::of_process()),
             status,
+            access_changes: self.publications.access_changes,
             links,
             writer: self.writer,
             hasher: self.hasher,

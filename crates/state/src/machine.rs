@@ -11,6 +11,7 @@ mod fingerprint;
 pub mod intent;
 mod modes;
 mod policies;
+pub mod sign_out;
 
 use std::sync::Arc;
 
@@ -259,7 +260,9 @@ impl StateMachine {
         let Some(request) = request::read(index, &data, &self.auth)? else {
             return Ok(Applied::reply(ApplyReply::Done));
         };
-        if let Some(applied) = request.auth_status.and_then(|_| self.apply_intent(&data)) {
+        if request.auth_status.is_some()
+            && let Some(applied) = self.apply_intent(&data).or_else(|| sign_out::apply(&data))
+        {
             return Ok(applied);
         }
         if let Err(refused) = self.admit(&request) {
@@ -533,7 +536,7 @@ impl StateMachine {
     /// Shows readers everything applied. Seal first, so that the view carries the applied index.
     pub fn publish(&mut self) {
         if !Arc::ptr_eq(&self.auth_views.load(), &self.auth) {
-            self.auth_views.store(self.auth.clone());
+            self.auth.publish(&self.auth_views);
         }
         self.store
             .count_others(quota::leases_cost(self.leases.len()));
@@ -687,7 +690,7 @@ impl StateMachine {
         self.members.learners_max = older.members.learners_max;
         self.leases.ttl_min_s = older.leases.ttl_min_s;
         self.auth_views = older.auth_views();
-        self.auth_views.store(self.auth.clone());
+        self.auth.publish(&self.auth_views);
         self.mode_view = older.mode_view();
         self.mode_view.store(Arc::new(self.members.modes));
         self.succeed_policies(older);

@@ -2,11 +2,11 @@
 
 use crate::api::Caller;
 use crate::api::caller::NO_CREDENTIALS;
-use rusd_messages::auth::{HashPassword, Login, ReloadKeys, TokenVerifier};
+use rusd_messages::auth::{HashPassword, Login, ReloadKeys, SignedLogin, TokenVerifier};
 use rusd_messages::cells::simple_tokens::SimpleTokens;
 use rusd_messages::{Clock, Port, Proposer};
 use rusd_proto::EtcdError;
-use rusd_state::auth::{AuthViews, Identity};
+use rusd_state::auth::{Auth, AuthViews, Identity};
 use std::fmt;
 use std::sync::Arc;
 
@@ -61,11 +61,11 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// Who calls at this auth revision. A token counts before a certificate, even a bad one.
+    /// Who calls, by these users. A token counts before a certificate, even a bad one.
     pub(super) fn identify(
         &self,
         caller: &Caller,
-        revision: u64,
+        auth: &Auth,
         issued: &SimpleTokens,
         now_ms: u64,
     ) -> Result<Principal, EtcdError> {
@@ -73,10 +73,14 @@ impl Credentials {
             user: Some(user),
             revision,
         };
-        if let Some(user) = &caller.proven_user {
-            return Ok(principal(user.clone(), revision));
+        let revision = auth.revision();
+        if let Some(proof) = &caller.proven_user {
+            return match proof.holds(auth) {
+                true => Ok(principal(proof.user.clone(), revision)),
+                false => Err(EtcdError::InvalidAuthToken),
+            };
         }
-        let Some(token) = &caller.token else {
+        let Some(token) = caller.bare_token() else {
             return Ok(match &caller.peer.certificate {
                 Some(verified) => principal(verified.common_name.as_str().into(), revision),
                 None => principal(Arc::default(), 0),
@@ -85,7 +89,6 @@ impl Credentials {
         if token == NO_CREDENTIALS {
             return Ok(principal(Arc::default(), 0));
         }
-        let token = token.strip_prefix(b"Bearer ").unwrap_or(token);
         let known = match &self.tokens {
             Tokens::None => None,
             Tokens::Simple { ttl_ms } => issued
@@ -93,8 +96,15 @@ impl Credentials {
                 .map(|user| principal(user, revision)),
             Tokens::Signed(signed) => signed
                 .verify(token)
-                .map(|(user, revision)| principal(user, revision)),
+                .filter(|login| is_current(login, auth))
+                .map(|login| principal(login.user, login.revision)),
         };
         known.ok_or(EtcdError::InvalidAuthToken)
     }
+}
+
+/// Whether the user of a signed token exists, and has the password that the token names.
+fn is_current(login: &SignedLogin, auth: &Auth) -> bool {
+    let current = auth.fingerprint(&login.user);
+    current.is_some_and(|current| login.password.is_none_or(|it| it == current))
 }

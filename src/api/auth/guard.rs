@@ -10,12 +10,15 @@ use rusd_proto::EtcdError;
 use rusd_state::auth::{Auth, AuthViews, Rights};
 use rusd_state::lease::Leases;
 use std::sync::Arc;
+use tokio::sync::watch;
 
 /// What callers are checked against.
 pub struct Guard {
     pub(super) credentials: Credentials,
     pub(in crate::api) views: AuthViews,
-    issued: Arc<SimpleTokens>,
+    pub(super) issued: Arc<SimpleTokens>,
+    /// Signals each change of users or roles, and each sign-out.
+    pub(super) changes: watch::Sender<()>,
     /// None in a guard that belongs to no node. That one fetches and checks every key of a lease.
     pub(super) check_leases: Option<Port<CheckLeases<Leases>>>,
 }
@@ -27,8 +30,14 @@ impl Guard {
             credentials,
             views,
             issued,
+            changes: watch::Sender::default(),
             check_leases: None,
         }
+    }
+
+    /// Has the state machine wake the streams and waiters that must check their access again.
+    pub(crate) fn with_changes(self, changes: watch::Sender<()>) -> Self {
+        Self { changes, ..self }
     }
 
     /// Has the state machine check the keys of leases in place.
@@ -83,6 +92,11 @@ impl Authorizer<'_> {
         self.authorize_here(caller, |may| may.authenticated())
             .ok()?
             .user
+    }
+
+    /// See [`Auth::withdrawals`].
+    pub(in crate::api) fn withdrawals(self) -> u64 {
+        self.guard().views.load().withdrawals()
     }
 
     /// Checks what a call needs whatever its request says.
@@ -161,7 +175,7 @@ impl Authorizer<'_> {
             ..
         } = self.guard();
         let now_ms = self.consensus().clock().now_ms();
-        let who = credentials.identify(caller, auth.revision(), issued, now_ms)?;
+        let who = credentials.identify(caller, auth, issued, now_ms)?;
         if !caller.is_authorized_by_peer() {
             rule(&auth.rights(who.identity()))?;
         }

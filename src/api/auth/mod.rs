@@ -7,6 +7,8 @@ mod credentials;
 mod guard;
 mod leases;
 mod login;
+mod proof;
+mod session;
 #[cfg(test)]
 mod tests;
 
@@ -15,6 +17,8 @@ pub(super) use credentials::Principal;
 pub(crate) use credentials::{Connect, Tokens};
 pub(super) use guard::Authorizer;
 pub use guard::Guard;
+pub use proof::Proof;
+pub(super) use proof::{access_changed, is_denial};
 
 use super::observe::slow::Described;
 use super::{Api, Caller, Rpc};

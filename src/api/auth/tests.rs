@@ -2,10 +2,12 @@
 #![allow(clippy::unwrap_used)]
 
 use crate::api::testing::{World, caller};
-use crate::api::{Caller, Certificate};
+use crate::api::watch::Responses;
+use crate::api::{Answers, Caller, Certificate};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use prost::Message;
+use rusd_messages::watch::{Content, Response, Sink};
 use rusd_messages::{Index, LeaseId, Term};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
@@ -193,4 +195,75 @@ async fn w_08_refused_watches_catch_up_together_unless_they_are_large_and_keep_t
             [Refuse { .. }, Refuse { .. }, Refuse { .. }, Progress]
         ));
     }
+}
+
+/// A watch of `k`, and the hub's end of its stream. Nothing wakes this stream after a change.
+async fn watching(world: &World, caller: &Caller) -> (Answers<Responses>, Sink) {
+    let create = pb::WatchCreateRequest {
+        key: "k".into(),
+        ..Default::default()
+    };
+    let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
+    let requests = tokio_stream::iter([Ok(pb::WatchRequest { request_union })]);
+    let stream = world.api.watch(caller, requests).await.unwrap();
+    while world.watch_request.next().is_none() {
+        tokio::task::yield_now().await;
+    }
+    (stream, world.open.next().unwrap().sink)
+}
+
+fn respond(sink: &mut Sink, content: Content) {
+    sink.push_unbounded(Response {
+        watch_id: 0,
+        revision: 1,
+        content,
+    });
+    drop(sink.flush());
+}
+
+#[tokio::test]
+async fn w_08_no_response_passes_a_withdrawal() {
+    // Whose stream it is, whether it is shared, whether the watch is confirmed before bob is deleted, and the verdict.
+    for (name, shares_events, is_confirmed, passes) in [
+        ("bob", false, true, false),
+        ("bob", false, false, false),
+        ("root", false, true, true),
+        ("root", true, true, false),
+        ("root", true, false, true),
+    ] {
+        let mut world = with_auth();
+        add_administrator(&mut world.machine, "bob");
+        let caller = Caller {
+            shares_events,
+            ..certified(name)
+        };
+        let (mut stream, mut sink) = watching(&world, &caller).await;
+        respond(&mut sink, Content::Created);
+        if is_confirmed {
+            assert!(stream.next().await.unwrap().unwrap().created);
+            respond(&mut sink, Content::Progress);
+        }
+        apply(
+            &mut world.machine,
+            pb::AuthUserDeleteRequest { name: "bob".into() },
+        );
+        let refusal = stream.next().await.unwrap().err();
+        let expected = (!passes).then(super::access_changed);
+        assert_eq!(refusal, expected, "{name} {shares_events} {is_confirmed}");
+    }
+}
+
+#[tokio::test]
+async fn w_08_a_canceled_watch_needs_no_permission() {
+    let mut world = with_auth();
+    add_administrator(&mut world.machine, "bob");
+    let (mut stream, mut sink) = watching(&world, &certified("bob")).await;
+    respond(&mut sink, Content::Created);
+    stream.next().await.unwrap().unwrap();
+    apply(
+        &mut world.machine,
+        pb::AuthUserDeleteRequest { name: "bob".into() },
+    );
+    respond(&mut sink, Content::Canceled);
+    assert!(stream.next().await.unwrap().unwrap().canceled);
 }

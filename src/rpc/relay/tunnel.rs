@@ -16,6 +16,7 @@ use http_body_util::{Full, StreamBody};
 use hyper::body::Incoming;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use rusd_messages::watch::SHARED_METADATA;
 use rusd_messages::{MemberId, MemoryBudget};
 use rusd_proto::EtcdError;
 use std::io;
@@ -241,6 +242,9 @@ fn metadata(caller: &Caller) -> HeaderMap {
     }
     if caller.requires_leader {
         add("hasleader", b"true");
+    }
+    if caller.shares_events {
+        add(SHARED_METADATA, b"true");
     }
     if let Some(version) = caller.api_version.known() {
         add("client-api-version", version.as_bytes());

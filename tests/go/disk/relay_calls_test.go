@@ -142,6 +142,9 @@ func (c *comparison) run(isRelaying, hasToken bool) {
 				h.Need(pb.NewAuthClient(c.leader.Conn).AuthEnable(c.ctx, &pb.AuthEnableRequest{}))(c.t)
 				ctx = c.login(hasToken)
 			}
+			if call == "Session/End" {
+				ctx = c.login(hasToken)
+			}
 			return result
 		}
 		wanted, got := at(c.Members[2]), at(c.full)

@@ -433,6 +433,27 @@ func TestRelayedStreamsEndWhenTheLeaderChanges(t *testing.T) {
 	})
 }
 
+// The full member never learns of the users.
+func TestRelayedStreamsEndWithTheirAccess_W08(t *testing.T) {
+	namespace.Run(t, 0, func(t *testing.T) {
+		c := startTrio(t, nil, nil)
+		c.fill()
+		anonymous := h.Need(watchFrom(c.ctx, c.full.Conn, 0))(t)
+		c.enableAuth()
+		says(t, failure(anonymous.Recv()), "Unavailable desc = rusd: access was withdrawn")
+		root := c.logIn(c.leader.Conn, "root")
+		c.addRoot(root, "ann")
+		revoked := h.Need(watchFrom(c.logIn(c.full.Conn, "ann"), c.full.Conn, 0))(t)
+		shared := h.Need(watchFrom(metadata.AppendToOutgoingContext(root, "rusd-shared-watch", "true"), c.full.Conn, 0))(t)
+		kept := h.Need(watchFrom(root, c.full.Conn, 0))(t)
+		h.Need(pb.NewAuthClient(c.leader.Conn).UserDelete(root, &pb.AuthUserDeleteRequest{Name: "ann"}))(t)
+		h.Need(pb.NewKVClient(c.leader.Conn).Put(root, &pb.PutRequest{Key: []byte("k"), Value: []byte("later")}))(t)
+		says(t, failure(revoked.Recv()), "Unavailable desc = rusd: access was withdrawn")
+		says(t, failure(shared.Recv()), "Unavailable desc = rusd: access was withdrawn")
+		says(t, h.Need(kept.Recv())(t), "later")
+	})
+}
+
 func TestAnObserverEndsWhenItsMemberFillsAndALargeCandidateStillWins(t *testing.T) {
 	namespace.Run(t, 0, func(t *testing.T) {
 		c := startTrio(t, nil, nil)

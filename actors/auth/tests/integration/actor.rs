@@ -8,7 +8,7 @@ use common::{Accounts, Answer, TIMEOUT_MS};
 use prost::Message;
 use rusd_auth::core::Task;
 use rusd_auth::{AuthConfig, Jwt, Links, Ports, SigningKeys, TokenKind, Work};
-use rusd_messages::auth::{HashPassword, Password, ReloadKeys, TokenVerifier};
+use rusd_messages::auth::{HashPassword, Password, ReloadKeys, SignedLogin, TokenVerifier};
 use rusd_messages::cells::simple_tokens::SimpleTokens;
 use rusd_messages::raft::Propose;
 use rusd_messages::{Dropped, Index, MemberId, Port, Probe, Proposer, Reply, Stop, Tick};
@@ -176,7 +176,12 @@ fn a_04_a_tick_removes_expired_tokens_and_no_others() {
 fn a_05_a_new_key_is_published_by_a_login_a_tick_or_a_request() {
     with_actor(TokenKind::Signed, |world| {
         let is_published = |byte| {
-            let token = key(byte).sign("ann", 1, 1 << 40).unwrap();
+            let login = SignedLogin {
+                user: "ann".into(),
+                revision: 1,
+                password: None,
+            };
+            let token = key(byte).sign(&login, 1 << 40).unwrap();
             world.keys.verify(token.as_bytes()).is_some()
         };
         *world.key_file.lock().unwrap() = key(2);
@@ -185,7 +190,9 @@ fn a_05_a_new_key_is_published_by_a_login_a_tick_or_a_request() {
         world.verify();
         let token = answer.wait().unwrap().unwrap();
         assert_eq!([1, 2].map(is_published), [false, true]);
-        assert_eq!(world.keys.verify(token.as_bytes()), Some(("ann".into(), 5)));
+        let login = world.keys.verify(token.as_bytes()).unwrap();
+        assert_eq!((&*login.user, login.revision), ("ann", 5));
+        assert!(login.password.is_some());
         assert!(world.raft.next().is_none());
 
         *world.key_file.lock().unwrap() = key(3);

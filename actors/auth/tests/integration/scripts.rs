@@ -109,11 +109,9 @@ impl Runner {
                 self.proposals.push_back((id, request));
                 format!("propose {} with {}", login.name, login.simple_token)
             }
-            Effect::Sign {
-                user,
-                revision,
-                reply,
-            } => {
+            Effect::Sign { login, reply } => {
+                let (user, revision) = (login.user, login.revision);
+                assert_eq!(login.password, self.accounts.0.auth().fingerprint(&user));
                 reply.send(Ok("jwt".to_owned()));
                 format!("sign {user} at revision {revision}")
             }

@@ -8,7 +8,8 @@
 use crate::Index;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 use subtle::ConstantTimeEq;
 
@@ -23,6 +24,26 @@ struct Token {
     text: String,
     user: Arc<str>,
     used_ms: AtomicU64,
+    is_signed_out: Arc<AtomicBool>,
+}
+
+/// Lets a stream tell the sign-out of its token from the token's expiry.
+#[derive(Debug)]
+pub struct Session {
+    number: u64,
+    is_signed_out: Arc<AtomicBool>,
+}
+
+impl Session {
+    /// The number of its token.
+    pub fn number(&self) -> u64 {
+        self.number
+    }
+
+    /// Whether [`SimpleTokens::sign_out`] has ended it.
+    pub fn is_signed_out(&self) -> bool {
+        self.is_signed_out.load(Acquire)
+    }
 }
 
 impl SimpleTokens {
@@ -45,6 +66,7 @@ impl SimpleTokens {
             text: Self::text(secret, login),
             user: user.into(),
             used_ms: now_ms.into(),
+            is_signed_out: Arc::default(),
         };
         tokens.insert(login.0.saturating_sub(1), token);
     }
@@ -54,9 +76,21 @@ impl SimpleTokens {
         self.write().retain(|_, token| *token.user != *user);
     }
 
+    /// Ends one token and its session.
+    pub fn sign_out(&self, number: u64) {
+        if let Some(token) = self.write().remove(&number) {
+            token.is_signed_out.store(true, Release);
+        }
+    }
+
     /// Frees the tokens whose last use was before this time. Lookups continue while it searches for them.
+    ///
+    /// An expired token stays while a stream holds its session. It may still be valid at another member, and be signed
+    /// out there.
     pub fn remove_unused_since(&self, before_ms: u64) {
-        let is_used = |token: &Token| token.used_ms.load(Relaxed) >= before_ms;
+        let is_used = |token: &Token| {
+            token.used_ms.load(Relaxed) >= before_ms || Arc::strong_count(&token.is_signed_out) > 1
+        };
         let tokens = self.0.read().unwrap_or_else(PoisonError::into_inner);
         let unused = tokens.iter().filter(|(_, token)| !is_used(token));
         let unused: Vec<u64> = unused.map(|(number, _)| *number).collect();
@@ -73,21 +107,35 @@ impl SimpleTokens {
 
     /// Whose token this is, unless it has been idle for more than `ttl_ms`.
     pub fn user(&self, text: &[u8], now_ms: u64, ttl_ms: u64) -> Option<Arc<str>> {
-        let number = text.rsplit(|byte| *byte == b'.').next()?;
-        let number: u64 = str::from_utf8(number).ok()?.parse().ok()?;
         let tokens = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        let token = tokens.get(&number)?;
+        let (_, token) = find(&tokens, text)?;
         let idle_ms = now_ms.saturating_sub(token.used_ms.load(Relaxed));
-        if bool::from(token.text.as_bytes().ct_ne(text)) || idle_ms > ttl_ms {
+        if idle_ms > ttl_ms {
             return None;
         }
         token.used_ms.fetch_max(now_ms, Relaxed);
         Some(token.user.clone())
     }
 
+    /// The session of a token, also of an expired one.
+    pub fn session(&self, text: &[u8]) -> Option<Session> {
+        let tokens = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        find(&tokens, text).map(|(number, token)| Session {
+            number,
+            is_signed_out: token.is_signed_out.clone(),
+        })
+    }
+
     fn write(&self) -> RwLockWriteGuard<'_, BTreeMap<u64, Token>> {
         self.0.write().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn find<'a>(tokens: &'a BTreeMap<u64, Token>, text: &[u8]) -> Option<(u64, &'a Token)> {
+    let number = text.rsplit(|byte| *byte == b'.').next()?;
+    let number: u64 = str::from_utf8(number).ok()?.parse().ok()?;
+    let token = tokens.get(&number)?;
+    bool::from(token.text.as_bytes().ct_eq(text)).then_some((number, token))
 }
 
 impl fmt::Debug for SimpleTokens {
@@ -111,6 +159,24 @@ mod tests {
             assert_eq!(user(wrong, 300), None, "{wrong}");
         }
         assert_eq!(user("abc.7", 301), None, "a wrong guess is no use of it");
+    }
+
+    #[test]
+    fn a_04_a_sign_out_ends_one_session_and_an_expiry_ends_none() {
+        let tokens = SimpleTokens::default();
+        tokens.issue(Index(8), "ann", "abc", 0);
+        tokens.issue(Index(9), "ann", "def", 0);
+        assert!(tokens.session(b"abd.7").is_none());
+        let sessions = ["abc.7", "def.8"].map(|it| tokens.session(it.as_bytes()));
+        let signed_out = || sessions.iter().flatten().map(Session::is_signed_out);
+        tokens.remove_unused_since(1);
+        assert_eq!(Vec::from_iter(signed_out()), [false, false]);
+        tokens.sign_out(7);
+        assert_eq!(Vec::from_iter(signed_out()), [true, false]);
+        assert_eq!(tokens.user(b"abc.7", 0, 1), None);
+        drop(sessions);
+        tokens.remove_unused_since(1);
+        assert!(tokens.write().is_empty());
     }
 
     #[test]

@@ -19,6 +19,8 @@ pub enum Effect {
         /// The last entry applied.
         through: Index,
     },
+    /// Users, roles or sessions have changed, and are published: wake the streams that must check their access.
+    AccessChanged,
     /// To Raft.
     Applied(Applied),
     /// To members, after this has been published in place.

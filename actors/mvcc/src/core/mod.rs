@@ -48,6 +48,7 @@ use rusd_messages::{
 };
 use rusd_proto::etcdserverpb::AlarmType;
 use rusd_proto::{ApplyReply, ApplyResult};
+use rusd_state::auth::TokenChange;
 use rusd_state::{Applied, Effect as Change, Entry, StateMachine};
 use rusd_storage::engine::Engine;
 use rusd_storage::{ReadAt, SealedBatch};
@@ -312,9 +313,11 @@ impl Core {
                 Change::AlarmChanged { alarm, raised } => {
                     outbox.alarms.push(AlarmChange { alarm, raised });
                 }
-                // Published with the view.
-                Change::AuthChanged => {}
-                Change::Tokens(ref change) => self.change_tokens(index, change),
+                Change::AuthChanged => outbox.access_changed = true,
+                Change::Tokens(ref change) => {
+                    outbox.access_changed |= matches!(change, TokenChange::SignedOut(_));
+                    self.change_tokens(index, change);
+                }
                 Change::MembersChanged => outbox.members_changed = true,
                 Change::ConfApplied(ref change) => outbox.conf_changes.push(ConfApplied {
                     index,

@@ -6,7 +6,8 @@
 //!   Published     wakes those reads; callers and watchers who hear of a change find it counted in the gauges
 //!   Applied       before the replies: Raft goes on while callers wake up
 //!   ConfApplied   \  before the replies: what a caller asks Raft, compactor or hub after its answer, they answer
-//!   Compacted      | knowing of its change
+//!   AccessChanged  | knowing of its change
+//!   Compacted      |
 //!   Committed     /
 //!   Replies, and to the readers what they are to complete
 //!   Write         last: nobody waits for the engine
@@ -37,6 +38,7 @@ pub(super) struct BulkRevision {
 
 pub(super) struct Outbox {
     pub(super) members_changed: bool,
+    pub(super) access_changed: bool,
     pub(super) alarms: Vec<AlarmChange>,
     pub(super) leases: Vec<LeaseChange>,
     pub(super) conf_changes: Vec<ConfApplied>,
@@ -58,6 +60,7 @@ impl Outbox {
     pub(super) fn new(with_events: bool) -> Self {
         Self {
             members_changed: false,
+            access_changed: false,
             alarms: Vec::new(),
             leases: Vec::new(),
             conf_changes: Vec::new(),
@@ -75,6 +78,9 @@ impl Outbox {
     pub(super) fn empty_into(self, hub: &mut Hub, effects: &mut Vec<Effect>) {
         effects.extend(self.conf_changes.into_iter().map(Effect::ConfApplied));
         effects.extend(self.hash.map(Effect::Hash));
+        if self.access_changed {
+            effects.push(Effect::AccessChanged);
+        }
         if let Some(revision) = self.compacted {
             effects.push(Effect::Compacted(Compacted { revision }));
             effects.push(Effect::CompactionPending(CompactionPending { revision }));

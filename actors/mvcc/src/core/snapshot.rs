@@ -49,5 +49,6 @@ impl Core {
             effects.push(self.members(disarmed));
         }
         self.restored_after(revoked, effects);
+        effects.push(Effect::AccessChanged);
     }
 }

@@ -18,6 +18,7 @@ impl Core {
                 self.tokens.issue(index, user, secret, self.now_ms)
             }
             TokenChange::EndedFor(user) => self.tokens.end_for(user),
+            TokenChange::SignedOut(number) => self.tokens.sign_out(*number),
             TokenChange::Ended => self.tokens.clear(),
         }
     }

@@ -47,6 +47,16 @@ impl KeySet {
         true
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether all keys of `other` are in this set.
+    pub(super) fn includes(&self, other: &Self) -> bool {
+        let mut intervals = other.0.iter();
+        intervals.all(|(start, end)| self.last_end_from(start).is_some_and(|own| own >= end))
+    }
+
     /// The end of the last interval that begins at or before `key`.
     fn last_end_from(&self, key: &[u8]) -> Option<&End> {
         let begun = self.0.partition_point(|(start, _)| **start <= *key);

@@ -13,6 +13,7 @@ mod record;
 mod rules;
 #[cfg(test)]
 mod tests;
+mod withdrawals;
 
 pub use rules::{Access, Identity, Rights};
 
@@ -24,6 +25,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use rusd_proto::authpb::{self, permission::Type};
 use rusd_proto::{EtcdError, request::ROOT};
+use sha2::{Digest, Sha256};
 
 use key_set::KeySet;
 
@@ -31,19 +33,33 @@ use key_set::KeySet;
 /// and then finds the auth revision unchanged has read nothing that was written after a revocation.
 pub type AuthViews = Arc<ArcSwap<Auth>>;
 
+/// Identifies one setting of a user's password: the start of the SHA-256 of its salted hash. It lacks the salt, so it
+/// allows no guessing of the password.
+pub type Fingerprint = [u8; 16];
+
 /// Users and roles as of one entry.
-#[derive(Clone, PartialEq)]
+#[derive(Clone)]
 pub struct Auth {
     enabled: bool,
     revision: u64,
     users: BTreeMap<Arc<str>, Arc<User>>,
     roles: BTreeMap<Arc<str>, Arc<authpb::Role>>,
+    withdrawals: u64,
+}
+
+impl PartialEq for Auth {
+    /// Compares what is replicated.
+    fn eq(&self, other: &Self) -> bool {
+        (self.enabled, self.revision, &self.users, &self.roles)
+            == (other.enabled, other.revision, &other.users, &other.roles)
+    }
 }
 
 /// A user, and what its roles come to.
 #[derive(PartialEq)]
 struct User {
     record: authpb::User,
+    fingerprint: Fingerprint,
     is_root: bool,
     readable: KeySet,
     writable: KeySet,
@@ -61,6 +77,8 @@ pub enum TokenChange {
     },
     /// Those of this user end.
     EndedFor(String),
+    /// The one with this number ends.
+    SignedOut(u64),
     /// All end.
     Ended,
 }
@@ -73,6 +91,7 @@ impl Default for Auth {
             revision: 1,
             users: BTreeMap::new(),
             roles: BTreeMap::new(),
+            withdrawals: 0,
         }
     }
 }
@@ -135,6 +154,11 @@ impl Auth {
         }
     }
 
+    /// That of a user's password. None if there is no such user.
+    pub fn fingerprint(&self, user: &str) -> Option<Fingerprint> {
+        Some(self.users.get(user)?.fingerprint)
+    }
+
     fn user(&self, name: &str) -> Result<&authpb::User, EtcdError> {
         Ok(&self.users.get(name).ok_or(EtcdError::UserNotFound)?.record)
     }
@@ -151,7 +175,9 @@ impl Auth {
             let kinds = [wanted as i32, Type::Readwrite as i32];
             KeySet::of(permissions.filter(|permission| kinds.contains(&permission.perm_type)))
         };
+        let digest = Sha256::digest(&record.password);
         Arc::new(User {
+            fingerprint: std::array::from_fn(|at| digest[at]),
             is_root: finds_role(&record, ROOT),
             readable: keys(Type::Read),
             writable: keys(Type::Write),

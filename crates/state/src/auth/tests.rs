@@ -200,3 +200,74 @@ fn kv_p06_a_check_visits_as_many_keys_of_a_large_lease_as_of_a_small_one() {
         }
     }
 }
+
+/// Whether publishing `newer` after `older` counts as a withdrawal.
+fn withdraws(older: Arc<Auth>, mut newer: Arc<Auth>) -> bool {
+    let views = AuthViews::new(older.into());
+    newer.publish(&views);
+    views.load().withdrawals() == 1
+}
+
+#[test]
+fn w_08_a_withdrawal_is_counted_exactly_when_a_key_becomes_unreadable() {
+    const BOUNDS: &[&str] = &["", "\0", "a", "a\0", "b", "c"];
+    const KEYS: &[&str] = &["\0", "\0\0", "a", "a\0", "a\0\0", "b", "b\0", "c", "c\0"];
+    let granted = (0..3, select(BOUNDS), select(BOUNDS));
+    let permissions = vec(
+        granted.prop_map(|(kind, key, end)| permission(kind, key, end)),
+        0..4,
+    );
+    let cases = vec((permissions.clone(), permissions), 16);
+    let outcome = TestRunner::deterministic().run(&cases, |cases| {
+        for (before, after) in cases {
+            let [older, newer] = [before, after].map(|it| imported(user(&["app"]), it));
+            let reads = |auth, key: &str| ann(auth).range(Access::Read, key.as_ref(), b"").is_ok();
+            let is_lost = KEYS
+                .iter()
+                .any(|key| reads(&older, key) && !reads(&newer, key));
+            prop_assert_eq!(withdraws(older, newer), is_lost);
+        }
+        Ok(())
+    });
+    outcome.unwrap();
+}
+
+#[test]
+fn w_08_a_password_a_user_the_root_role_and_auth_enable_are_withdrawals() {
+    let with = |roles: &[&str], password: &'static str| {
+        let password = password.into();
+        imported(
+            authpb::User {
+                password,
+                ..user(roles)
+            },
+            vec![permission(0, "a", "")],
+        )
+    };
+    let changed = |mut auth: Arc<Auth>, change: fn(&mut Auth)| {
+        change(Arc::make_mut(&mut auth));
+        auth
+    };
+    let (reader, idle, root) = (with(&["app"], "1"), with(&[], "1"), with(&[ROOT], "1"));
+    let deleted = changed(reader.clone(), |it| drop(it.users.remove("ann")));
+    let disabled = changed(idle.clone(), |it| it.enabled = false);
+    for (row, (older, newer, expected)) in [
+        (&reader, &with(&["app"], "2"), true),
+        (&reader, &deleted, true),
+        (&root, &reader, true),
+        (&disabled, &reader, true),
+        (&reader, &with(&["app"], "1"), false),
+        (&reader, &root, false),
+        (&reader, &disabled, false),
+        (&idle, &deleted, false),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        assert_eq!(
+            withdraws(older.clone(), newer.clone()),
+            expected,
+            "row {row}"
+        );
+    }
+}

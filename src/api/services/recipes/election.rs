@@ -2,6 +2,7 @@
 
 use super::queue::Queue;
 use super::{Agent, Changes, failure, only, put};
+use crate::api::auth::{access_changed, is_denial};
 use crate::api::{Answers, Api, Caller, Rpc};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
@@ -14,6 +15,8 @@ use std::sync::Arc;
 const NOT_LEADER: &str = "election: not leader";
 const NO_LEADER: &str = "election: no leader";
 const NO_LEADER_KEY: &str = r#""leader" field must be provided"#;
+/// How often an observer reads again because users or roles have changed during its read.
+const RACES_MAX: u32 = 16;
 
 /// Each leader of an election, and each value that it proclaims.
 pub type Leaders = BoxStream<'static, Result<pb::LeaderResponse, EtcdError>>;
@@ -85,8 +88,8 @@ impl Api {
         .await
     }
 
-    /// Who leads an election, from now on (X-04). After a fault of this member the stream ends with Unavailable.
-    /// Any other error ends it with OK, as in etcd.
+    /// Who leads an election, from now on (X-04). After a fault of this member, or a loss of access, the stream ends
+    /// with Unavailable. Any other error ends it with OK, as in etcd.
     pub async fn observe(
         self: &Arc<Self>,
         caller: &Caller,
@@ -101,6 +104,9 @@ impl Api {
             match observer.next().await {
                 Ok(leader) => Ok(Some((leader, observer))),
                 Err(error) if error.code() == Code::Unavailable => Err(error),
+                Err(error) if is_denial(&error) && observer.agent.caller.proven_user.is_some() => {
+                    Err(access_changed())
+                }
                 Err(_) => Ok(None),
             }
         });
@@ -143,16 +149,30 @@ impl Observer {
             self.proclamations = Some(proclamations);
             return Ok(leading(header, kv));
         }
-        let (header, kv) = elected(&self.agent, &self.queue).await?;
+        let (header, kv) = elected(&mut self.agent, &self.queue).await?;
         self.proclamations = Some(self.agent.changes(only(&kv.key), header.revision).await?);
         Ok(leading(header, kv))
     }
 }
 
 /// The leader, or else the first candidate to come.
-async fn elected(agent: &Agent, queue: &Queue) -> Result<(ResponseHeader, KeyValue), EtcdError> {
+async fn elected(
+    agent: &mut Agent,
+    queue: &Queue,
+) -> Result<(ResponseHeader, KeyValue), EtcdError> {
+    let mut races = 0;
     loop {
-        let seen = agent.get(queue.front()).await?;
+        let seen = match agent.get(queue.front()).await {
+            Err(EtcdError::AuthOldRevision) if agent.caller.proven_user.is_some() => {
+                races += 1;
+                match races < RACES_MAX {
+                    true => continue,
+                    false => return Err(access_changed()),
+                }
+            }
+            seen => seen?,
+        };
+        agent.prove();
         if let Some(kv) = seen.kv {
             return Ok((seen.header, kv));
         }

@@ -2,7 +2,7 @@
 
 use super::{Agent, conditional, delete, is_refusal};
 use crate::api::Rpc;
-use crate::api::auth::Authorizer;
+use crate::api::auth::{Authorizer, Proof, is_denial};
 use crate::api::consensus::Consensus;
 use crate::api::observe::slow::Described;
 use crate::api::services::cluster::Cluster;
@@ -10,6 +10,7 @@ use bytes::Bytes;
 use rusd_messages::MemberId;
 use rusd_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use rusd_proto::etcdserverpb::{self as pb, request_op::Request};
+use rusd_proto::request::ROOT;
 use rusd_proto::{Code, EtcdError};
 use rusd_state::policy::Support;
 use std::time::Duration;
@@ -78,12 +79,17 @@ impl Agent {
             vec![Request::RequestDeleteRange(delete(key))],
             vec![],
         );
-        let (permit, mut attempts) = (CLEAN_UPS.try_acquire(), 0);
+        let (permit, mut attempts, mut is_root) = (CLEAN_UPS.try_acquire(), 0, false);
         loop {
             // Boxed, so that a clean-up is small while it pauses.
             let Err(error) = Box::pin(self.try_clean_up(txn.clone(), attempts)).await else {
                 return Ok(());
             };
+            // The key of a waiter that has lost its access would still get the lock, or lead.
+            if is_denial(&error) && !std::mem::replace(&mut is_root, true) {
+                self.caller.proven_user = Some(Proof::of_name(ROOT.into()));
+                continue;
+            }
             attempts += 1;
             let may_pass =
                 self.is_transient(&error) || is_refusal(&error) || error == EtcdError::Corrupt;

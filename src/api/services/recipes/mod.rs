@@ -3,7 +3,8 @@
 //! Both are a queue of keys, `name/<lease in hex>`, in the order of their creation. The first holds the lock, or leads;
 //! each of the others waits for the one before it. Client libraries keep the same queue, so all exclude each other.
 //!
-//! Every step is a call of [`Api`] as the caller. So a recipe has no state, and no rights, of its own.
+//! Every step is a call of [`Api`] as the caller. So a recipe has no state of its own. Only the key of a waiter that
+//! has lost its access is deleted as root.
 
 mod detour;
 mod election;
@@ -15,6 +16,7 @@ mod tests;
 
 pub use election::Leaders;
 
+use crate::api::auth::Authorizer;
 use crate::api::consensus::Consensus;
 use crate::api::{Api, Caller, Rpc};
 use bytes::Bytes;
@@ -66,6 +68,11 @@ impl Agent {
             api: api.clone(),
             caller,
         }
+    }
+
+    /// Lets the later steps outlast the caller's token. Each still checks its permissions. Call it after a step.
+    fn prove(&mut self) {
+        let _fails_the_next_step = Authorizer::of(self.api.context()).prove(&mut self.caller);
     }
 
     /// Takes a place in a queue, and returns it with its lease. A refusal leaves no new lease behind.

@@ -6,12 +6,15 @@
 
 use super::faults::{is_ambiguous, pause};
 use super::{Agent, failure, first_record, only, put};
+use crate::api::Caller;
+use crate::api::auth::Authorizer;
 use bytes::Bytes;
 use rusd_messages::Seldom;
 use rusd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use rusd_proto::etcdserverpb::{self as pb, request_op::Request, response_op::Response};
 use rusd_proto::mvccpb::KeyValue;
 use rusd_proto::{Code, EtcdError};
+use rusd_state::auth::Access;
 use rusd_storage::KeyRange;
 use std::ops::ControlFlow;
 use std::sync::LazyLock;
@@ -98,8 +101,7 @@ impl Queue {
             let create = with_front(put(&key, value.clone().unwrap_or_default(), lease));
             let find = vec![Request::RequestRange(only(&key))];
             let mut txn = agent.if_created_at(&key, 0, create, find).await?;
-            // Or a waiter whose token has run out could neither win nor leave. Each step still checks its permissions.
-            agent.caller.proven_user = agent.api.context().user_of(&agent.caller);
+            agent.prove();
             let header = txn.header.unwrap_or_default();
             let found = record(&txn, 0)?.map(|kv| kv.create_revision);
             if let Some(created) = found {
@@ -175,7 +177,7 @@ impl Place {
         let turn = match self.is_first {
             true => Some(self.written),
             false => tokio::select! {
-                turn = self.outwait_others() => turn?,
+                turn = self.outwait_while_permitted() => turn?,
                 () = async { drop(must_leave.wait_for(|it| *it).await) } => {
                     // As with etcd, whose clients see their connection close.
                     let (code, text) = (Code::Unavailable, EtcdError::Stopped.to_string());
@@ -185,6 +187,24 @@ impl Place {
         };
         self.is_kept = true;
         Ok(turn)
+    }
+
+    /// The steps of a wait only read, but the key holds the lock as a write of the caller.
+    async fn outwait_while_permitted(&self) -> Result<Option<pb::ResponseHeader>, EtcdError> {
+        let (auth, all) = (Authorizer::of(self.agent.api.context()), self.queue.front());
+        let check = |caller: &mut Caller| {
+            auth.check_again(caller, |may| {
+                may.range(Access::Read, &all.key, &all.range_end)?;
+                may.range(Access::Write, &self.key, b"")
+            })
+        };
+        let mut caller = self.agent.caller.clone();
+        let turn = tokio::select! {
+            biased;
+            denial = auth.until_denied(|| check(&mut caller)) => return Err(denial),
+            turn = self.outwait_others() => turn,
+        };
+        check(&mut caller).and(turn)
     }
 
     async fn outwait_others(&self) -> Result<Option<pb::ResponseHeader>, EtcdError> {
@@ -215,10 +235,12 @@ impl Place {
             )
             .await?;
         let header = txn.header.unwrap_or_default();
+        // A relaying member's users are stale. The claim has a peer check the write permission.
+        let is_checked = !(self.agent.api.is_relaying() && self.agent.caller.has_credentials());
         Ok(match (record(&txn, 0)?, record(&txn, 1)?) {
             (Some(ahead), _) => ControlFlow::Continue((ahead.key, header.revision)),
             (None, None) => ControlFlow::Break(None),
-            (None, Some(own)) if own.mod_revision == self.written.revision => {
+            (None, Some(own)) if is_checked && own.mod_revision == self.written.revision => {
                 ControlFlow::Break(Some(header))
             }
             (None, Some(_)) => ControlFlow::Break(self.claim().await?),

@@ -9,6 +9,7 @@ mod census;
 pub(crate) use barrier::{METADATA, Prober, SERIALIZABLE};
 pub(crate) use census::Presence;
 
+use crate::api::auth::{Authorizer, access_changed};
 use crate::api::context::{refused, unfailing};
 use crate::api::reading::Step;
 use crate::api::services::maintenance::Maintenance;
@@ -74,6 +75,8 @@ impl Api {
         self.streaming(Rpc::Snapshot, caller, async {
             let place = self.snapshots.admit(MemoryUse::now().room_bytes());
             let place = place.ok_or_else(|| Overload::Snapshots.refuse())?;
+            let mut proven = caller.clone();
+            Authorizer::of(&self.context).prove(&mut proven)?;
             self.pass_snapshot_barrier(caller).await?;
             let (context, caller) = (self.context.clone(), caller.clone());
             let export = Maintenance::of(&context).export().await?;
@@ -84,7 +87,12 @@ impl Api {
                 .try_reserve_owned()
                 .map_err(|_| EtcdError::Stopped)?;
             tokio::spawn(async move {
+                let auth = Authorizer::of(&context);
+                let is_root = || auth.check_again(&mut proven, |may| may.root());
                 let end = tokio::select! {
+                    // The first check follows the pin, which may have writes from after a withdrawal.
+                    biased;
+                    _ = auth.until_denied(is_root) => Err(access_changed()),
                     end = Maintenance::of(&context).send_image(&caller, export, &blobs) => end,
                     () = blobs.closed() => return,
                 };

@@ -5,6 +5,7 @@
 //! responses into pieces for those who want that, and tells the hub when there is room again. When either
 //! ends, so does the other.
 
+mod permit;
 mod responses;
 mod unread;
 
@@ -19,6 +20,7 @@ use crate::api::observe::usage::Creating;
 use crate::api::{Answers, Api, Caller, ClientKey, Context, Rpc};
 use futures_core::Stream;
 use futures_util::stream::{BoxStream, StreamExt, TryStreamExt, unfold};
+use permit::{Permit, Ranges, may_watch};
 use rusd_messages::Port;
 use rusd_messages::watch::{
     Credits, FromStream, OpenStream, Seen, SinkLimits, StreamId, StreamRequest, WakeStreams,
@@ -27,7 +29,6 @@ use rusd_messages::watch::{
 use rusd_proto::etcdserverpb::watch_request::RequestUnion;
 use rusd_proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use rusd_proto::{Code, EtcdError};
-use rusd_state::auth::Access;
 use rusd_storage::{ReadAt, Views};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -47,6 +48,7 @@ pub(in crate::api) struct Streams {
     open: Arc<()>,
     /// Set once the hub wakes its streams through this runtime.
     wakes: OnceLock<()>,
+    ranges: Arc<Ranges>,
 }
 
 handles! {
@@ -101,8 +103,11 @@ impl Api {
             .await
             .map_err(refused)?;
         let usage = self.usage.watches();
+        let ranges = self.streams.ranges.clone();
+        let permit = Arc::new(Permit::new(context.clone(), ranges, caller.clone()));
         let requests = Requests {
             stream,
+            permit: permit.clone(),
             creating: usage.creating.clone(),
             received: Received::on(Rpc::Watch),
             requests,
@@ -116,7 +121,7 @@ impl Api {
         ));
         Ok(Responses::new(
             (stream, reader),
-            over,
+            (over, permit),
             usage,
             (context.clone(), caller.clone()),
             open,
@@ -146,10 +151,11 @@ async fn until_over<R>(requests: Requests<R>, end: impl Future<Output = EtcdErro
 where
     R: Stream<Item = Result<WatchRequest, EtcdError>> + Send + Unpin,
 {
-    let context = requests.context.clone();
+    let (context, permit) = (requests.context.clone(), requests.permit.clone());
     tokio::select! {
         error = requests.take_all() => error,
         error = Consensus::of(&context).until_unable() => error,
+        error = permit.until_withdrawn() => error,
         error = end => error,
     }
 }
@@ -157,6 +163,7 @@ where
 /// The client's side of a stream.
 struct Requests<R> {
     stream: StreamId,
+    permit: Arc<Permit>,
     creating: Creating,
     received: Received,
     requests: R,
@@ -177,7 +184,8 @@ where
             &Watches::of(&context).hub().request,
             Semaphore::new(CHECKS_MAX),
         );
-        let mut checked = self.checked(&context, &caller, &room);
+        let permit = self.permit.clone();
+        let mut checked = self.checked((&context, &caller, &permit), &room);
         loop {
             let request = match checked.next().await.unwrap_or(Err(EtcdError::Stopped)) {
                 Ok(request) => request,
@@ -193,8 +201,7 @@ where
     /// that round trip.
     fn checked<'a>(
         &'a mut self,
-        context: &'a Context,
-        caller: &'a Caller,
+        (context, caller, permit): (&'a Context, &'a Caller, &'a Permit),
         room: &'a Semaphore,
     ) -> BoxStream<'a, Result<StreamRequest, EtcdError>> {
         let checks = unfold(self, move |this| async move {
@@ -210,7 +217,9 @@ where
             let check = Box::pin(async move {
                 let union = union?;
                 let refusal = match &union {
-                    RequestUnion::CreateRequest(create) => refusal(context, caller, create).await?,
+                    RequestUnion::CreateRequest(create) => {
+                        refusal(context, caller, permit, create).await?
+                    }
                     _ => None,
                 };
                 Ok((union, refusal, held))
@@ -219,7 +228,12 @@ where
         });
         checks
             .buffered(CHECKS_MAX)
-            .map_ok(move |(union, refusal, _held)| Watches::of(context).typed(union, refusal))
+            .map_ok(move |(union, refusal, _held)| {
+                if let RequestUnion::CreateRequest(create) = &union {
+                    permit.creating(refusal.is_none().then_some(create));
+                }
+                Watches::of(context).typed(union, refusal)
+            })
             .boxed()
     }
 
@@ -272,23 +286,18 @@ impl Watches<'_> {
     }
 }
 
-/// Why the caller may not have this watch. Once it has, it keeps it whatever becomes of its permissions (W-08).
+/// Why the caller may not have this watch (W-08).
 async fn refusal(
     context: &Context,
     caller: &Caller,
+    permit: &Permit,
     create: &WatchCreateRequest,
 ) -> Result<Option<WatchRefusal>, EtcdError> {
     let mut observed = Observed::new(context, caller);
     observed.begin(Rpc::Watch, create)?;
-    let key: &[u8] = if create.key.is_empty() {
-        b"\0"
-    } else {
-        &create.key
-    };
-    let verdict = Authorizer::of(context).authorize(caller, |may| {
-        may.range(Access::Read, key, &create.range_end)
-    });
-    let verdict = verdict.await;
+    let verdict = Authorizer::of(context)
+        .authorize(caller, |may| may_watch(may, &create.key, &create.range_end));
+    let verdict = verdict.await.and_then(|who| permit.prove().map(|()| who));
     observed.end(verdict.as_ref());
     Ok(verdict.err().map(|error| match error {
         _ if create.start_revision < 0 => WatchRefusal::NegativeRevision,

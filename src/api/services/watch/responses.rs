@@ -1,5 +1,6 @@
 //! The server's side of a watch stream: from the hub's responses to messages.
 
+use super::permit::Permit;
 use super::unread::{Failure, Reading, Transport};
 use super::{Watches, pieces};
 use crate::api::context::TRANSPORT_OVERHEAD_BYTES;
@@ -44,6 +45,7 @@ pub struct Responses {
     /// None for a caller within the process.
     transport: Option<Transport>,
     over: JoinHandle<EtcdError>,
+    permit: Arc<Permit>,
     ended: bool,
     responses_until_look: u32,
     send_loop: SendLoop,
@@ -56,7 +58,7 @@ pub struct Responses {
 impl Responses {
     pub(super) fn new(
         (stream, reader): (StreamId, SinkReader),
-        over: JoinHandle<EtcdError>,
+        (over, permit): (JoinHandle<EtcdError>, Arc<Permit>),
         usage: StreamWatches,
         (context, caller): (Arc<Context>, Caller),
         open: Arc<()>,
@@ -71,6 +73,7 @@ impl Responses {
             collected: None,
             transport: None,
             over,
+            permit,
             ended: false,
             responses_until_look: RESPONSES_BETWEEN_LOOKS,
             send_loop: SendLoop::new(),
@@ -158,7 +161,7 @@ impl Responses {
                     // A hub that has stopped has let go of the sink as well, which is noticed next.
                     let _stopped = hub.sink_ready.deliver(SinkReady { stream });
                 }
-                Poll::Ready(Ok(response))
+                Poll::Ready(self.permit.admit(&response).map(|()| response))
             }
             Poll::Ready(None) => Poll::Ready(Err(EtcdError::Stopped)),
             Poll::Pending => Poll::Ready(Err(ready!(self.poll_over(context)))),

@@ -131,11 +131,9 @@ impl Process {
                     let (_, pending) = self.propose(Party::Auth, *request, None, host);
                     self.auth.proposed.push((id, pending, users.clone()));
                 }
-                Effect::Sign {
-                    revision, reply, ..
-                } => {
+                Effect::Sign { login, reply } => {
                     host.tally.count("tokens signed");
-                    reply.send(Ok(revision.to_string()));
+                    reply.send(Ok(login.revision.to_string()));
                 }
                 Effect::Answer(reply, answer) => reply.send(answer),
                 Effect::ExpireTokens(before_ms) => self.auth.tokens.remove_unused_since(before_ms),

@@ -188,6 +188,8 @@ impl Process {
                     .for_each(|(reply, result)| reply.send(result));
             }
             Effect::Read(mut read) => return while read.go_on(u64::MAX).is_some() {},
+            // The simulated watchers have no users.
+            Effect::AccessChanged => return,
             Effect::Hash(_) if host.random.percent(10) => return,
             Effect::Hash(hash) => return host.later(host.settings.persist_us, Input::Hash(hash)),
             Effect::Committed(_) | Effect::Lagged(_) | Effect::Revision(_) => {

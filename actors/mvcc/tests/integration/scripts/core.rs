@@ -128,6 +128,7 @@ impl Runner {
                 assert_eq!(view.applied_index(), through, "published, and not visible");
                 format!("published: entry {through}, revision {}", view.revision())
             }
+            Effect::AccessChanged => "streams: check access".to_owned(),
             Effect::Applied(applied) => format!("raft: credits through {}", applied.through.0),
             Effect::Members(changed) => {
                 let members = changed.published.members.iter().map(|m| m.id);
