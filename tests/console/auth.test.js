@@ -6,7 +6,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { assertAccessible, click, launch, row, see, signIn, treeItem, visit, withPage } from "./support/browser.js";
-import { passwordOf, scratch, startCluster } from "./support/servers.js";
+import { Client, passwordOf, scratch, startCluster } from "./support/servers.js";
 
 const SECRET = "the key that signs this test's tokens";
 
@@ -112,6 +112,50 @@ test("an expired token asks for the password, and the open edit is then saved", 
     await see(page, "Sign in to rusd");
   };
   return at("#/keys?key=/apps/b/1", body, [/^401 \/v3\//]);
+});
+
+test("signing out ends a simple token, and a failure to end it is shown", async () => {
+  const own = await startCluster();
+  try {
+    await own.client.enableAuth();
+    const body = async (page) => {
+      const login = page.waitForResponse("**/v3/auth/authenticate");
+      await signIn(page, "root");
+      const copy = new Client(own.url, (await (await login).json()).token);
+      await copy.call("auth/user/list");
+      await click(page, "Sign out");
+      await see(page, "Sign in to rusd");
+      await assert.rejects(copy.call("auth/user/list"), /invalid auth token/);
+      assert.equal(await page.getByText("did not confirm the sign-out").count(), 0);
+
+      await signIn(page, "root");
+      await page.route("**/v3/rusd/session/end", (route) => route.abort());
+      await click(page, "Sign out");
+      await see(page, "The cluster did not confirm the sign-out.");
+    };
+    await withPage(browser, { url: `${own.url}/ui/#/keys`, refused: [/^ERR_FAILED \/v3\/rusd\/session/] }, body);
+  } finally {
+    await own.stop();
+  }
+});
+
+test("a live watch shows no write after its permission is revoked, and says why", async () => {
+  const own = await startCluster();
+  try {
+    await own.client.addRole("reader", [["READ", "/apps/"]]);
+    await own.client.addUser("viewer", ["reader"]);
+    const root = await own.client.enableAuth();
+    await withPage(browser, { url: `${own.url}/ui/#/watch` }, async (page) => {
+      await signIn(page, "viewer");
+      await see(page, /^Live$/);
+      await root.call("auth/user/revoke", { name: "viewer", role: "reader" });
+      await root.put("/apps/1", "written later");
+      await see(page, "Permission denied.");
+      assert.doesNotMatch(await page.locator("body").textContent(), /written later/);
+    });
+  } finally {
+    await own.stop();
+  }
 });
 
 test("root manages users and roles, whose names stay text", () =>

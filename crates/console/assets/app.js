@@ -6,7 +6,7 @@ import { fill } from "./lib/dom.js";
 import { successive } from "./lib/poll.js";
 import { failure } from "./parts/states.js";
 import { shell } from "./shell.js";
-import { gate, loginPage, renewLogin, sessionPage } from "./views/login.js";
+import { endLogin, gate, loginPage, renewLogin, sessionPage } from "./views/login.js";
 
 const root = document.getElementById("app") ?? document.body;
 const nextSignal = successive(new AbortController().signal);
@@ -17,9 +17,13 @@ function showGate(page) {
   page.querySelector("input")?.focus();
 }
 
-function signOut() {
+async function signOut() {
+  const { token } = credentials;
   credentials.token = "";
-  showGate(loginPage(open, nextSignal()));
+  const signal = nextSignal();
+  if (token) showGate(gate("Signing out"));
+  const warning = token ? await endLogin(token) : undefined;
+  if (!signal.aborted) showGate(loginPage(open, signal, warning));
 }
 
 function open() {

@@ -48,14 +48,15 @@ const ETCD: &[(&str, &str, &str, IsRead)] = &[
     ("auth/role/revoke", "Auth", "RoleRevokePermission", WRITE),
 ];
 
-/// rusd's own calls that change nothing. Any other one counts as a write.
-const OWN_READS: [&str; 9] = [
+/// rusd's own calls that change nothing but the caller's login. Any other one counts as a write.
+const OWN_READS: [&str; 10] = [
     "Diagnosis.Examine",
     "History.QuotaList",
     "Insight.Doctor",
     "Insight.Metrics",
     "Policy.LimitList",
     "Policy.QuotaList",
+    "Session.End",
     "Usage.Activity",
     "Usage.Clients",
     "Usage.Sizes",
@@ -154,6 +155,7 @@ mod tests {
             ("maintenance/alarm", "{}", true),
             ("maintenance/alarm", r#"{"action":"DEACTIVATE"}"#, false),
             ("rusd/insight/doctor", "{}", true),
+            ("rusd/session/end", "{}", true),
             ("lease/revoke", "{}", false),
         ];
         for (path, json, is_read) in cases {

@@ -91,6 +91,7 @@
  *   "rusd/diagnosis/examine": {facts?: string},
  *   "rusd/insight/doctor": Report,
  *   "rusd/insight/metrics": Metrics,
+ *   "rusd/session/end": {ended?: boolean},
  *   "rusd/usage/sizes": Sizes,
  *   "rusd/usage/activity": {header?: Header, window_seconds?: number, children?: Rates[], hot_keys?: Rates[]},
  *   "rusd/usage/clients": {header?: Header, clients?: Client[]},

@@ -1,6 +1,6 @@
 // The forms that come before the console: the login, and the session of `rusdctl console`.
 
-import { ApiError, callOnce, Code, credentials } from "../client/http.js";
+import { ApiError, callOnce, Code, credentials, hasCode } from "../client/http.js";
 import { identity, loadUser } from "../client/identity.js";
 import { label } from "../lib/bytes.js";
 import { fill, h, patch } from "../lib/dom.js";
@@ -15,6 +15,7 @@ import { errorNotice, notice } from "../parts/states.js";
 export const gate = (title, ...content) =>
   h("main", { class: "gate" }, h("div", {}, h("img", { src: "icon.svg", alt: "" }), h("h1", {}, title), ...content));
 
+const SIGN_OUT_MS = 5000;
 const QUORUM_ADVICE = "Signing in needs a quorum. Start or reconnect the other members.";
 
 /**
@@ -66,14 +67,31 @@ async function logIn(name, password) {
   credentials.token = token;
 }
 
+/**
+ * Ends a token in the cluster. Returns a warning if that has failed.
+ * @param {string} token
+ */
+export async function endLogin(token) {
+  try {
+    await callOnce("rusd/session/end", {}, { token, timeout: SIGN_OUT_MS });
+  } catch (error) {
+    // The token has already ended, or the member runs etcd.
+    if ((error instanceof ApiError && error.needsLogin) || hasCode(error, Code.unimplemented)) return undefined;
+    const advice = "This page has forgotten your token, but a copy of it may work until it expires.";
+    return notice("warning", "The cluster did not confirm the sign-out.", advice);
+  }
+  return undefined;
+}
+
 const passwordInput = () => input({ type: "password", autocomplete: "current-password" });
 
-/** @type {(open: () => void, signal: AbortSignal) => HTMLElement} */
-export function loginPage(open, signal) {
+/** @type {(open: () => void, signal: AbortSignal, warning?: HTMLElement) => HTMLElement} */
+export function loginPage(open, signal, warning) {
   const [name, password] = [input({ autocomplete: "username", required: true }), passwordInput()];
   /** @type {HTMLElement[]} */
   const fields = [field("User name", name), field("Password", password)];
   if (identity.config.mode === "server") fields.unshift(quorumNotice(signal));
+  if (warning) fields.unshift(warning);
   return gate(
     "Sign in to rusd",
     h("p", {}, "The console shows only what your user may read."),
