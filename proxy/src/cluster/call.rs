@@ -11,6 +11,7 @@ use h2::{RecvStream, SendStream};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, TE};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue};
+use rusd_messages::watch::SHARED_METADATA;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,6 +23,8 @@ use tonic::Status;
 pub struct Caller {
     token: Option<HeaderValue>,
     pub requires_leader: bool,
+    /// Whether it passes events to other users. Its watch streams end whenever anybody loses read access.
+    pub shares_events: bool,
 }
 
 impl Caller {
@@ -31,14 +34,23 @@ impl Caller {
             // A copy does not keep the connection's buffer alive.
             token: token.and_then(|it| HeaderValue::from_bytes(it.as_bytes()).ok()),
             requires_leader: headers.get("hasleader").is_some_and(|it| it == "true"),
+            shares_events: headers.contains_key(SHARED_METADATA),
         }
     }
 
     /// The same credentials, for calls that a member without a leader is to refuse.
     pub fn with_leader(&self) -> Self {
         Self {
-            token: self.token.clone(),
             requires_leader: true,
+            ..self.clone()
+        }
+    }
+
+    /// The same credentials, for a stream that feeds share.
+    pub fn for_feeds(&self) -> Self {
+        Self {
+            shares_events: true,
+            ..self.with_leader()
         }
     }
 
@@ -51,6 +63,9 @@ impl Caller {
         }
         if self.requires_leader {
             headers.insert("hasleader", HeaderValue::from_static("true"));
+        }
+        if self.shares_events {
+            headers.insert(SHARED_METADATA, HeaderValue::from_static("true"));
         }
         Request {
             path: PathAndQuery::from_static(path),

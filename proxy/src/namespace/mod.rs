@@ -16,7 +16,7 @@ use rusd_proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock}
 use tonic::Status;
 
 /// Methods and services that neither read nor write keys. Any other that has no translation is refused.
-const WITHOUT_KEYS: [&str; 11] = [
+const WITHOUT_KEYS: [&str; 12] = [
     methods::COMPACT,
     "/etcdserverpb.Maintenance/Alarm",
     "/etcdserverpb.Maintenance/Defragment",
@@ -28,6 +28,7 @@ const WITHOUT_KEYS: [&str; 11] = [
     "/etcdserverpb.Auth",
     "/etcdserverpb.Cluster",
     "/grpc.health.v1.Health",
+    "/rusdpb.Session",
 ];
 
 #[derive(Clone)]

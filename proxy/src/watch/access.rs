@@ -2,6 +2,7 @@
 //! later ones by a transaction.
 
 use super::feed::Running;
+use super::follow::Checks;
 use super::stream::{Route, Watch};
 use super::subscribers::has_reached;
 use super::upstream::{Received, Upstream};
@@ -13,6 +14,7 @@ use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::request_op::Request;
 use rusd_proto::etcdserverpb::{self as pb, RangeRequest, RequestOp, ResponseHeader};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tonic::{Code, Status};
 
 /// The cluster's answer to a new watcher.
@@ -24,6 +26,8 @@ pub struct Verdict {
     pub refusal: Option<WatchRefusal>,
     /// Whether it was given without a quorum.
     pub is_local: bool,
+    /// It holds for the watches on the cluster through this number. Their members report any later withdrawal.
+    pub through_upstream: u64,
     /// Keeps a new feed running until the watcher has joined it.
     _feed: Option<Arc<Running>>,
 }
@@ -115,14 +119,27 @@ impl<'a> Access<'a> {
             .ok_or_else(|| Status::unavailable("no voter can be reached"))
     }
 
+    /// As [`check`](Self::check) at the newest revision. A member that learns of a change of users or roles during the
+    /// check refuses it, although the token may be valid. So that refusal counts only the second time.
+    pub async fn check_again(self, is_local: bool) -> Result<ResponseHeader, Status> {
+        match self.check(0, is_local).await {
+            Err(error) if wire::is(&error, EtcdError::AuthOldRevision) => {
+                self.check(0, is_local).await
+            }
+            checked => checked,
+        }
+    }
+
     /// Starts the feed of a topic that has none. None if the member does not create the watch, for whatever reason.
     async fn start_feed(self) -> Option<Verdict> {
         let upstream = Upstream::open(self, Route::Shared, 0).await.ok()?;
-        let (header, mut upstream) = (upstream.header, Some(upstream));
+        let (header, through_upstream) = (upstream.header, upstream.number);
+        let mut upstream = Some(upstream);
         let feed = Running::of(self.watches, self.topic, &mut upstream);
         // A feed that another watcher has started meanwhile may hold revisions that are compacted by now.
         upstream.is_none().then(|| Verdict {
             header,
+            through_upstream,
             _feed: feed,
             ..Verdict::default()
         })
@@ -163,14 +180,13 @@ impl<'a> Access<'a> {
     }
 
     async fn ask(self, start: i64, is_local: bool) -> Result<Verdict, Status> {
-        let known = self
-            .watches
-            .feed(self.topic)
-            .map(|it| it.feed.subscribers.lock().position());
+        let known =
+            (self.watches.feed(self.topic)).and_then(|it| it.feed.subscribers.lock().position());
         // Most watchers start just after the current revision, where nothing can be read yet.
         let before = if start > 1 { start - 1 } else { start.max(0) };
         let mut verdict = Verdict {
             is_local,
+            through_upstream: self.watches.created.load(Ordering::SeqCst),
             ..Verdict::default()
         };
         verdict.header = match self.check(before, is_local).await {
@@ -189,6 +205,15 @@ impl<'a> Access<'a> {
             checked => checked?,
         };
         // Members that lack events of the feed may also lack a revocation that came before those.
-        has_reached(verdict.header, known.flatten()).map(|()| verdict)
+        has_reached(verdict.header, known)?;
+        // The feed will read the newer revisions as history, and pass them to all its subscribers.
+        if is_local
+            && known.is_none_or(|it| it.revision < verdict.header.revision)
+            && let Some(running) = self.watches.feed(self.topic)
+        {
+            let callers = running.feed.subscribers.lock().callers();
+            Box::pin(running.feed.check_callers(callers, Checks::AllLocally)).await?;
+        }
+        Ok(verdict)
     }
 }

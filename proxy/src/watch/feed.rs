@@ -73,10 +73,12 @@ impl Running {
             return running;
         }
         let _memory = watches.reserve(FEED_BYTES + topic.key.len() + topic.range_end.len())?;
+        let mut subscribers = Subscribers::new();
+        subscribers.upstream = upstream.as_ref().map_or(0, |it| it.number);
         let feed = Arc::new(Feed {
             watches: watches.clone(),
             topic: topic.clone(),
-            subscribers: Mutex::new(Subscribers::new()),
+            subscribers: Mutex::new(subscribers),
             progress: Notify::new(),
             history: watch::Sender::new(None),
         });

@@ -10,7 +10,6 @@ use crate::{metrics, wire};
 use futures_util::{FutureExt, StreamExt, stream};
 use rusd_messages::{MemoryLimit, Seldom};
 use rusd_proto::EtcdError;
-use rusd_proto::etcdserverpb::ResponseHeader;
 use rusd_watch::limits;
 use std::collections::HashSet;
 use std::convert::Infallible;
@@ -29,6 +28,15 @@ const CHECKS: usize = 16;
 /// response, which is far cheaper for the proxy and its clients.
 const WATCHERS_PER_PAUSE_MS: usize = 500;
 const PAUSE_MS_MAX: usize = 20;
+
+/// Which callers of a feed are checked, and how.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Checks {
+    UntilOnePasses,
+    All,
+    /// Without a quorum.
+    AllLocally,
+}
 
 /// Clients take this as a lost connection: they log in again and resume their watches.
 pub fn credentials_lapsed() -> Status {
@@ -93,15 +101,34 @@ impl Feed {
         if leaderless_at.is_some_and(|at| at.elapsed() < RETRY_PAUSE) {
             return Err(wire::status(EtcdError::NoLeader));
         }
-        let position = self.subscribers.lock().position();
-        let caller = self.check_callers(position).await.inspect_err(|error| {
+        let resumed = self.resume(compacted).await;
+        resumed.inspect_err(|error| {
             if wire::is(error, EtcdError::NoLeader) {
                 *self.watches.leaderless_at.lock() = Some(Instant::now());
             }
-        })?;
+        })
+    }
+
+    /// Opens the watch as one subscriber, and then checks the others. The member reports any withdrawal after that.
+    async fn resume(&self, compacted: i64) -> Result<Upstream, Status> {
+        let (position, callers) = {
+            let subscribers = self.subscribers.lock();
+            (subscribers.position(), subscribers.callers())
+        };
+        let opener = self.check_callers(callers, Checks::UntilOnePasses).await?;
+        let opener = opener.ok_or_else(credentials_lapsed)?;
         // A member reports no progress of a watch that starts in the future. The hub drops the repeated revision.
         let start = position.map_or(0, |it| it.revision.max(compacted));
-        Upstream::open(self.access(&caller), Route::Shared, start).await
+        let upstream = Upstream::open(self.access(&opener), Route::Shared, start).await?;
+        let mut others = self.update(|it| {
+            it.upstream = upstream.number;
+            // Another proxy must check its own subscribers.
+            it.evict(&credentials_lapsed(), |_, _, caller| caller.shares_events);
+            it.callers()
+        });
+        others.remove(&opener);
+        self.check_callers(others, Checks::All).await?;
+        Ok(upstream)
     }
 
     pub(super) fn access<'a>(&'a self, caller: &'a Caller) -> Access<'a> {
@@ -109,9 +136,15 @@ impl Feed {
     }
 
     /// Evicts the callers that may no longer watch, and returns one that may.
-    async fn check_callers(&self, position: Option<ResponseHeader>) -> Result<Caller, Status> {
-        let callers = self.subscribers.lock().callers();
-        let check = |caller| async move { (self.access(&caller).check(0, false).await, caller) };
+    pub(super) async fn check_callers(
+        &self,
+        callers: HashSet<Caller>,
+        kind: Checks,
+    ) -> Result<Option<Caller>, Status> {
+        let position = self.subscribers.lock().position();
+        let is_local = kind == Checks::AllLocally;
+        let check =
+            |caller| async move { (self.access(&caller).check_again(is_local).await, caller) };
         let mut checks = stream::iter(callers).map(check).buffer_unordered(CHECKS);
         let (mut permitted, mut denied) = (None, HashSet::new());
         while let Some((result, caller)) = checks.next().await {
@@ -123,10 +156,13 @@ impl Feed {
                 // Also a caller that is over its rate limit, which must not hold up the others.
                 Err(_) => drop(denied.insert(caller)),
             }
+            if kind == Checks::UntilOnePasses && permitted.is_some() {
+                break;
+            }
         }
         let lapsed = credentials_lapsed();
         self.update(|it| it.evict(&lapsed, |_, _, caller| denied.contains(caller)));
-        permitted.ok_or(lapsed)
+        Ok(permitted)
     }
 
     async fn follow(

@@ -10,8 +10,8 @@
 //!
 //! The watches of all feeds with the same credentials share one stream to a member (`stream`).
 //!
-//! A member checks a caller when a watch is created, and so again after a lost connection. The proxy has the cluster
-//! check each caller at the same two moments (`access`).
+//! A member ends a shared stream whenever anybody loses read access, before it sends a later write. So a watcher gets
+//! the events of a watch on the cluster only after a check that began after that watch was created (`access`).
 
 mod access;
 mod feed;
@@ -102,6 +102,8 @@ pub struct Watches {
     feeds: Mutex<HashMap<Topic, Weak<Running>>>,
     subscriptions: AtomicUsize,
     next_subscription: AtomicU64,
+    /// Counts the watches that members have created. It orders them with the permission checks.
+    created: AtomicU64,
     /// The bytes that watches and subscriptions may take, without their events.
     memory: Arc<Semaphore>,
 }
@@ -124,6 +126,7 @@ impl Watches {
             feeds: Mutex::default(),
             subscriptions: AtomicUsize::new(0),
             next_subscription: AtomicU64::new(0),
+            created: AtomicU64::new(0),
             memory: Arc::new(Semaphore::new(memory)),
         }
     }

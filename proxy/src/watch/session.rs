@@ -9,7 +9,7 @@ use super::{Topic, Watches};
 use crate::cluster::Caller;
 use crate::wire::{self, Requests};
 use bytes::Bytes;
-use futures_util::future::OptionFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::{self, BoxStream, SelectAll, StreamExt, TryStreamExt};
 use rusd_messages::watch::{
     Content, Response, Seen, SinkReader, StreamId, StreamRequest, WatchRefusal,
@@ -80,6 +80,8 @@ pub struct Session {
     commands: BoxStream<'static, Result<Command, Status>>,
     /// While a hub has yet to confirm a watcher, later commands wait. Clients match confirmations by their order.
     is_creating: bool,
+    /// A create request that is checked again. Later commands wait for it too.
+    repeated: Option<BoxFuture<'static, Result<Command, Status>>>,
     topics: HashMap<Topic, StreamId>,
     subscriptions: HashMap<StreamId, Subscription>,
     batches: SelectAll<BoxStream<'static, Batch>>,
@@ -97,16 +99,22 @@ pub struct Session {
 async fn prepare(watches: Arc<Watches>, caller: Caller, message: Bytes) -> Result<Command, Status> {
     let WatchRequest { request_union } = wire::decode(&message)?;
     Ok(match request_union {
-        Some(RequestUnion::CreateRequest(request)) => {
-            let topic = Topic::of(&request, watches.namespace.as_ref());
-            let access = Access::new(&watches, &topic, &caller);
-            let verdict = Box::pin(access.admit(request.start_revision)).await?;
-            Command::Create(Box::new((request, topic, verdict)))
-        }
+        Some(RequestUnion::CreateRequest(request)) => admit(watches, caller, request).await?,
         Some(RequestUnion::CancelRequest(request)) => Command::Cancel(request.watch_id),
         Some(RequestUnion::ProgressRequest(_)) => Command::Progress,
         None => Command::Nothing,
     })
+}
+
+async fn admit(
+    watches: Arc<Watches>,
+    caller: Caller,
+    request: WatchCreateRequest,
+) -> Result<Command, Status> {
+    let topic = Topic::of(&request, watches.namespace.as_ref());
+    let access = Access::new(&watches, &topic, &caller);
+    let verdict = Box::pin(access.admit(request.start_revision)).await?;
+    Ok(Command::Create(Box::new((request, topic, verdict))))
 }
 
 fn batches(id: StreamId, mut reader: SinkReader) -> BoxStream<'static, Batch> {
@@ -133,6 +141,7 @@ impl Session {
                 .chain(stream::pending())
                 .boxed(),
             is_creating: false,
+            repeated: None,
             topics: HashMap::new(),
             subscriptions: HashMap::new(),
             batches: SelectAll::new(),
@@ -159,9 +168,14 @@ impl Session {
             }
             let hold_until = self.hold_until;
             let held_too_long = OptionFuture::from(hold_until.map(tokio::time::sleep_until));
+            let takes_commands = !self.is_creating && self.repeated.is_none();
             tokio::select! {
                 Some((id, batch)) = self.batches.next() => self.receive(id, batch)?,
-                Some(command) = self.commands.next(), if !self.is_creating => self.execute(command?),
+                Some(command) = self.commands.next(), if takes_commands => self.execute(command?),
+                Some(command) = OptionFuture::from(self.repeated.as_mut()) => {
+                    self.repeated = None;
+                    self.execute(command?);
+                }
                 Some(()) = held_too_long => self.progress.end_round(),
             }
             for id in self.progress.to_ask.drain(..) {
@@ -278,7 +292,11 @@ impl Session {
                 compacted_revision: verdict.compacted,
             },
         };
-        let subscription = self.subscribe(topic).ok_or(WatchRefusal::TooMany)?;
+        let Some(subscription) = self.subscribe(topic, verdict)? else {
+            let (watches, caller) = (self.watches.clone(), self.caller.clone());
+            self.repeated = Some(Box::pin(admit(watches, caller, request.clone())));
+            return Ok(());
+        };
         subscription.watchers += 1;
         subscription.feed().update(|it| {
             // Without a quorum the feed gets no events, so it reads them as history.
@@ -322,18 +340,25 @@ impl Session {
         self.next_id - 1
     }
 
-    fn subscribe(&mut self, topic: Topic) -> Option<&mut Subscription> {
+    /// None if the feed has resumed since the check began. The caller may have lost its access in between.
+    fn subscribe(
+        &mut self,
+        topic: Topic,
+        verdict: &Verdict,
+    ) -> Result<Option<&mut Subscription>, WatchRefusal> {
         if let Some(id) = self.topics.get(&topic) {
-            return self.subscriptions.get_mut(id);
+            return Ok(self.subscriptions.get_mut(id));
         }
-        let (subscription, reader) = Subscription::new(&self.watches, &topic, &self.caller)?;
+        let joined = Subscription::new(&self.watches, &topic, &self.caller);
+        let (subscription, reader) = joined.ok_or(WatchRefusal::TooMany)?;
+        // After the join, so that a feed that resumes later checks this caller itself.
+        if subscription.feed().subscribers.lock().upstream > verdict.through_upstream {
+            return Ok(None);
+        }
         self.batches.push(batches(subscription.id, reader));
         self.topics.insert(topic, subscription.id);
-        Some(
-            self.subscriptions
-                .entry(subscription.id)
-                .or_insert(subscription),
-        )
+        let entry = self.subscriptions.entry(subscription.id);
+        Ok(Some(entry.or_insert(subscription)))
     }
 
     fn cancel(&mut self, watch_id: i64) {

@@ -38,7 +38,8 @@ type Queued = (
 /// The stream that a watch is created on.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Route {
-    /// That of its credentials. Responses must be taken promptly. A member that is cut off from its leader ends it.
+    /// That of its credentials. Responses must be taken promptly. A member ends it when it is cut off from its leader,
+    /// and when anybody loses read access.
     Shared,
     /// A new one, which may be left unread. It needs a leader only if the caller does.
     Own,
@@ -157,7 +158,7 @@ impl Watches {
         if route == Route::Own {
             return self.start(caller.clone());
         }
-        let (caller, mut shared) = (caller.with_leader(), self.streams.lock());
+        let (caller, mut shared) = (caller.for_feeds(), self.streams.lock());
         let known = shared.entry(caller.clone()).or_default();
         let stream = known.upgrade().unwrap_or_else(|| self.start(caller));
         *known = Arc::downgrade(&stream);

@@ -26,6 +26,8 @@ pub struct Subscribers {
     pub hub: Hub,
     /// The cluster, member and term of the watch on the cluster. None while the hub has no revisions.
     pub header: Option<ResponseHeader>,
+    /// The number of the watch on the cluster. A new subscriber needs a check that began after it was created.
+    pub upstream: u64,
     callers: HashMap<StreamId, Caller>,
     /// Why streams were evicted, until they leave.
     evicted: HashMap<StreamId, Status>,
@@ -42,6 +44,7 @@ impl Subscribers {
                 ..HubConfig::new(NEVER_MS, 0)
             }),
             header: None,
+            upstream: 0,
             callers: HashMap::new(),
             evicted: HashMap::new(),
             progress_wanted: HashMap::new(),

@@ -12,6 +12,7 @@ use rusd_messages::watch::{Event, RevisionEvents};
 use rusd_proto::etcdserverpb::ResponseHeader;
 use rusd_proto::mvccpb;
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
 use tonic::Status;
 
 /// The cluster has matched and filtered the events. So in a feed's hub, all events and watchers have this key.
@@ -31,6 +32,8 @@ pub enum Received {
 
 pub struct Upstream {
     pub watch: Watch,
+    /// Its place among the watches that members have created, from 1.
+    pub number: u64,
     namespace: Option<Namespace>,
     /// That of the latest response.
     pub header: ResponseHeader,
@@ -58,6 +61,7 @@ impl Upstream {
         };
         Ok(Self {
             watch,
+            number: access.watches.created.fetch_add(1, Ordering::SeqCst) + 1,
             namespace: access.watches.namespace.clone(),
             header,
             revisions: VecDeque::new(),

@@ -132,6 +132,29 @@ func TestWithoutAQuorumHistoryIsReplayedToThoseWhoMayReadIt(t *testing.T) {
 	})
 }
 
+// The proxy misses a revocation and a write. Then the cluster loses its quorum, and a new watcher asks for history.
+func TestWithoutAQuorumNewHistoryReachesNoRevokedWatcher_W08(t *testing.T) {
+	t.Parallel()
+	rusd := h.Options{Bin: h.SubjectBin()}
+	cluster := h.Need(h.StartCluster([]h.Options{rusd, rusd}, "--heartbeat-interval=50", "--election-timeout=500", "--bcrypt-cost=4"))(t)
+	t.Cleanup(cluster.Close)
+	survivor := connect(t, cluster.Members[0].Server)
+	h.Connect(t, survivor.Server, "").EnableAuth(t)
+	link := newLink(t, survivor.Addr)
+	proxy := start(t, "grpc-proxy", link.addr)
+	admin, root, revoked := survivor.as("root"), proxy.as("root"), proxy.as("reader").watch(prefix("/k/"))
+	link.cut("")
+	h.Need(pb.NewAuthClient(admin.conn).UserRevokeRole(admin.ctx, &pb.AuthUserRevokeRoleRequest{Name: "reader", Role: "reader"}))(t)
+	revision := admin.put("/k/", "")
+	cluster.Members[1].Kill()
+	survivor.awaitSeries("/metrics", "etcd_server_has_leader", 0)
+	link.cut(survivor.Addr)
+	request := prefix("/k/")
+	request.StartRevision = 1
+	root.watch(request).expect(revision, revision)
+	contains(t, errorOf(revoked.Recv()), "Unavailable desc = the cluster no longer accepts")
+}
+
 func TestTheListOfProxiesOutlastsTheMembers(t *testing.T) {
 	t.Parallel()
 	member := startMember(t, h.SubjectBin())

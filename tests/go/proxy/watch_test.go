@@ -1,13 +1,19 @@
 package proxy
 
 import (
+	"context"
 	"fmt"
+	"io"
+	"net"
 	"strings"
 	"testing"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	h "rusd/tests/harness"
 )
@@ -190,11 +196,16 @@ func TestASharedWatchGrantsNothing(t *testing.T) {
 		h.Need(reader.kv().Range(reader.ctx, read))(t)
 
 		h.Need(pb.NewAuthClient(admin.conn).UserRevokeRole(admin.ctx, &pb.AuthUserRevokeRoleRequest{Name: "reader", Role: "reader"}))(t)
-		contains(t, revoked.create(prefix("/k/")), "permission denied")
-		contains(t, revoked.create(prefix("/k/unwatched/")), "permission denied")
+		contains(t, reader.watch().create(prefix("/k/")), "permission denied")
+		contains(t, reader.watch().create(prefix("/k/unwatched/")), "permission denied")
 		contains(t, errorOf(reader.kv().Range(reader.ctx, read)), "permission denied")
-		// As on a member, an open watch lasts as long as the connection.
-		revoked.expect(2, admin.put("/k/", ""))
+		// etcd does not report the revocation, so the watch lasts as long as the connection.
+		if bin == h.EtcdBin() {
+			contains(t, revoked.create(prefix("/k/")), "permission denied")
+			revoked.expect(2, admin.put("/k/", ""))
+		} else {
+			admin.put("/k/", "")
+		}
 		link.cut("")
 		admin.put("/k/", "")
 		link.cut(member.Addr)
@@ -202,6 +213,103 @@ func TestASharedWatchGrantsNothing(t *testing.T) {
 		contains(t, errorOf(revoked.Recv()), "Unavailable desc = the cluster no longer accepts")
 		equal(t, get(t, nil, proxy.ClientURL+"/proxy/health"), healthy)
 	})
+}
+
+// The watch on the cluster has root's token, so no member knows of the reader's watch.
+func TestASharedWatchEndsForTheSubscriberThatLosesAccess_W08(t *testing.T) {
+	t.Parallel()
+	for name, withdraw := range map[string]func(context.Context, *clientv3.Client) error{
+		"role": func(ctx context.Context, c *clientv3.Client) error {
+			return errorOf(c.UserRevokeRole(ctx, "reader", "reader"))
+		},
+		"user": func(ctx context.Context, c *clientv3.Client) error { return errorOf(c.UserDelete(ctx, "reader")) },
+		"password": func(ctx context.Context, c *clientv3.Client) error {
+			return errorOf(c.UserChangePassword(ctx, "reader", "another"))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			member := startMember(t, h.SubjectBin())
+			proxy := start(t, "grpc-proxy", member.Addr)
+			anonymous := proxy.watch(prefix("/k/"))
+			h.Connect(t, member.Server, "").EnableAuth(t)
+			admin := member.as("root")
+			kept := proxy.as("root").watch(prefix("/k/"))
+			kept.expect(2, admin.put("/k/", ""))
+			contains(t, errorOf(anonymous.Recv()), "Unavailable desc = the cluster no longer accepts")
+
+			front := start(t, "grpc-proxy", proxy.Addr)
+			keptInFront := front.as("root").watch(prefix("/k/"))
+			revoked := []stream{proxy.as("reader").watch(prefix("/k/")), front.as("reader").watch(prefix("/k/"))}
+			h.Check(t, withdraw(member.ctx, h.Connect(t, member.Server, "root").Client))
+			revision := admin.put("/k/", "")
+			kept.expect(revision, revision)
+			keptInFront.expect(revision, revision)
+			for _, s := range revoked {
+				contains(t, errorOf(s.Recv()), "Unavailable desc = the cluster no longer accepts")
+			}
+		})
+	}
+}
+
+// delayingTransactions forwards all calls to a member. It calls delay before it returns the response to a transaction.
+func delayingTransactions(t *testing.T, member client, delay func(token string)) string {
+	listener := h.Need(net.Listen("tcp", freeAddr()))(t)
+	forwarder := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, in grpc.ServerStream) error {
+		method, _ := grpc.MethodFromServerStream(in)
+		md, _ := metadata.FromIncomingContext(in.Context())
+		both := &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}
+		out, err := member.conn.NewStream(metadata.NewOutgoingContext(in.Context(), md), both, method)
+		if err != nil {
+			return err
+		}
+		go func() {
+			// An empty message keeps the fields that it does not know.
+			for request := new(emptypb.Empty); in.RecvMsg(request) == nil && out.SendMsg(request) == nil; {
+				request = new(emptypb.Empty)
+			}
+			out.CloseSend()
+		}()
+		for err == nil {
+			response := new(emptypb.Empty)
+			if err = out.RecvMsg(response); err == io.EOF {
+				return nil
+			} else if err == nil {
+				if method == pb.KV_Txn_FullMethodName {
+					delay(strings.Join(md["token"], ""))
+				}
+				err = in.SendMsg(response)
+			}
+		}
+		return err
+	}))
+	go forwarder.Serve(listener)
+	t.Cleanup(forwarder.Stop)
+	return listener.Addr().String()
+}
+
+// The shared watch resumes, and checks its subscribers, while the answer to a new watcher's check is on its way.
+func TestACheckFromBeforeARevocationAdmitsNobody_W08(t *testing.T) {
+	t.Parallel()
+	member := startMember(t, h.SubjectBin())
+	h.Connect(t, member.Server, "").EnableAuth(t)
+	admin, reader := member.as("root"), member.as("reader")
+	md, _ := metadata.FromOutgoingContext(reader.ctx)
+	checked, released := make(chan struct{}, 1), make(chan struct{})
+	proxy := start(t, "grpc-proxy", delayingTransactions(t, member, func(token string) {
+		if token == md["token"][0] {
+			checked <- struct{}{}
+			<-released
+		}
+	}))
+	reader.conn = proxy.conn
+	kept, late := proxy.as("root").watch(prefix("/k/")), reader.watch()
+	h.Check(t, late.Send(creating(prefix("/k/"))))
+	<-checked
+	h.Need(pb.NewAuthClient(admin.conn).UserRevokeRole(admin.ctx, &pb.AuthUserRevokeRoleRequest{Name: "reader", Role: "reader"}))(t)
+	kept.expect(2, admin.put("/k/", ""))
+	close(released)
+	contains(t, late.next().CancelReason, "permission denied")
 }
 
 func TestAWatchOutlastsItsToken(t *testing.T) {
