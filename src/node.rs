@@ -442,8 +442,7 @@ fn api(
         strict_reconfig_check,
         learners_max,
         guard: Guard::new(graph.credentials, publications.auth, publications.tokens)
-            .with_changes(publications.access_changes)
-            .with_lease_checks(graph.check_leases),
+            .with_state_machine(graph.check_leases, publications.access_changes),
         renewer: Renewer::new(publications.live_leases, graph.lease.keep_alive)
             .with_confirmations(graph.urgent_reads),
         limits,

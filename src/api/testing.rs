@@ -133,7 +133,7 @@ impl World {
             strict_reconfig_check: true,
             learners_max: 1,
             guard: Guard::new(credentials(), machine.auth_views(), Arc::default())
-                .with_lease_checks(check_port),
+                .with_state_machine(check_port, watch::Sender::default()),
             renewer: Renewer::new(live_leases.clone(), keep_alive_port),
             raft: raft.clone(),
             views: machine.views(),

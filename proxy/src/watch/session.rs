@@ -117,6 +117,25 @@ async fn admit(
     Ok(Command::Create(Box::new((request, topic, verdict))))
 }
 
+/// The request for a feed's hub, which knows the watcher as `serial`.
+fn hub_request(request: &WatchCreateRequest, serial: i64, verdict: &Verdict) -> StreamRequest {
+    StreamRequest::Create {
+        request: WatchCreateRequest {
+            key: HUB_KEY,
+            watch_id: serial,
+            start_revision: request.start_revision,
+            progress_notify: request.progress_notify,
+            fragment: request.fragment,
+            prev_kv: request.prev_kv,
+            ..Default::default()
+        },
+        seen: Seen {
+            revision: verdict.header.revision,
+            compacted_revision: verdict.compacted,
+        },
+    }
+}
+
 fn batches(id: StreamId, mut reader: SinkReader) -> BoxStream<'static, Batch> {
     let batches = stream::poll_fn(move |context| {
         let first = ready!(reader.poll_next(context));
@@ -277,21 +296,7 @@ impl Session {
             .ok_or(WatchRefusal::TooMany)?;
         self.last_serial += 1;
         let serial = self.last_serial;
-        let create = StreamRequest::Create {
-            request: WatchCreateRequest {
-                key: HUB_KEY,
-                watch_id: serial,
-                start_revision: request.start_revision,
-                progress_notify: request.progress_notify,
-                fragment: request.fragment,
-                prev_kv: request.prev_kv,
-                ..Default::default()
-            },
-            seen: Seen {
-                revision: verdict.header.revision,
-                compacted_revision: verdict.compacted,
-            },
-        };
+        let create = hub_request(request, serial, verdict);
         let Some(subscription) = self.subscribe(topic, verdict)? else {
             let (watches, caller) = (self.watches.clone(), self.caller.clone());
             self.repeated = Some(Box::pin(admit(watches, caller, request.clone())));

@@ -35,15 +35,17 @@ impl Guard {
         }
     }
 
-    /// Has the state machine wake the streams and waiters that must check their access again.
-    pub(crate) fn with_changes(self, changes: watch::Sender<()>) -> Self {
-        Self { changes, ..self }
-    }
-
-    /// Has the state machine check the keys of leases in place.
-    pub(crate) fn with_lease_checks(mut self, port: Port<CheckLeases<Leases>>) -> Self {
-        self.check_leases = Some(port);
-        self
+    /// Has the state machine check the keys of leases in place, and wake the calls that must check their access again.
+    pub(crate) fn with_state_machine(
+        self,
+        lease_checks: Port<CheckLeases<Leases>>,
+        changes: watch::Sender<()>,
+    ) -> Self {
+        Self {
+            changes,
+            check_leases: Some(lease_checks),
+            ..self
+        }
     }
 
     /// Connects the actor of [`Credentials::start`]. A node has connected its own.

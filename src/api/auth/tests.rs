@@ -267,3 +267,15 @@ async fn w_08_a_canceled_watch_needs_no_permission() {
     respond(&mut sink, Content::Canceled);
     assert!(stream.next().await.unwrap().unwrap().canceled);
 }
+
+#[tokio::test]
+async fn w_08_a_withdrawal_in_an_installed_snapshot_ends_a_stream() {
+    let (mut world, mut leader) = (with_auth(), with_auth());
+    add_administrator(&mut world.machine, "bob");
+    let (mut stream, mut sink) = watching(&world, &certified("bob")).await;
+    respond(&mut sink, Content::Created);
+    stream.next().await.unwrap().unwrap();
+    leader.machine.succeed(&world.machine, Box::new(()));
+    respond(&mut sink, Content::Progress);
+    assert_eq!(stream.next().await, Some(Err(super::access_changed())));
+}

@@ -1,7 +1,7 @@
 //! Whether the caller of a stream may still read what it watches (W-08).
 //!
-//! Each response is checked after it has left the hub's queue. Users and roles are published before the keys of the same
-//! entries, so a response with a write from after a withdrawal always finds that withdrawal.
+//! Each response is checked after it has left the hub's queue. Users and roles are published before the keys of the
+//! same entries, so a response with a write from after a withdrawal always finds that withdrawal.
 
 use crate::api::auth::{Authorizer, access_changed};
 use crate::api::{Caller, Context};
