@@ -2,11 +2,13 @@
 
 use super::attempt::Attempt;
 use super::credentials::Credentials;
+use super::recheck::Handshake;
 use super::server_name::HidingIo;
+use super::verifier::Trust;
 use super::{Stream, address};
 use crate::config::Security;
 use crate::net::{self, Peer, PeerAddress};
-use rusd_x509::Certificate;
+use rusd_x509::{Certificate, Role};
 use rustls::ServerConfig;
 use rustls::server::NoServerSessionStorage;
 use std::io;
@@ -32,18 +34,26 @@ impl Acceptor {
             endpoint,
         };
         acceptor
-            .config(Arc::default())
+            .config(acceptor.trust(), Arc::default())
             .map_err(|error| error.to_string())?;
         Ok(acceptor)
     }
 
-    fn config(&self, attempt: Arc<Attempt>) -> io::Result<ServerConfig> {
+    /// None if clients are not asked for a certificate.
+    fn trust(&self) -> Option<Trust> {
+        let is_mutual = self.credentials.security.is_mutual();
+        is_mutual.then(|| self.credentials.trust())
+    }
+
+    fn config(&self, trust: Option<Trust>, attempt: Arc<Attempt>) -> io::Result<ServerConfig> {
         let builder = self
             .credentials
             .builder(ServerConfig::builder_with_provider, &attempt)?;
-        let builder = match self.credentials.security.is_mutual() {
-            true => builder.with_client_cert_verifier(self.credentials.verifier(attempt)),
-            false => builder.with_no_client_auth(),
+        let builder = match trust {
+            Some(trust) => {
+                builder.with_client_cert_verifier(self.credentials.verifier(trust, attempt))
+            }
+            None => builder.with_no_client_auth(),
         };
         let own = self
             .credentials
@@ -84,7 +94,10 @@ impl Acceptor {
         peer: &mut Peer,
         attempt: Arc<Attempt>,
     ) -> io::Result<Box<dyn Stream>> {
-        let stream = hello.into_stream(Arc::new(self.config(attempt)?)).await?;
+        let trust = self.trust();
+        let config = Arc::new(self.config(trust.clone(), attempt)?);
+        let handshake = trust.map(|trust| Handshake::begin(&self.credentials, trust, Role::Client));
+        let stream = hello.into_stream(config).await?;
         peer.is_secure = true;
         if let Some([der, ..]) = stream.get_ref().1.peer_certificates() {
             let certificate =
@@ -99,6 +112,10 @@ impl Acceptor {
                 peer.certificate = Some(net::Certificate { common_name });
             }
         }
-        Ok(Box::new(stream))
+        let Some(handshake) = handshake else {
+            return Ok(Box::new(stream));
+        };
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        handshake.follow(chain.to_vec(), peer.address.to_string(), stream)
     }
 }

@@ -2,10 +2,12 @@
 
 use super::attempt::Attempt;
 use super::credentials::Credentials;
+use super::recheck::Handshake;
+use super::verifier::Trust;
 use super::{Stream, TlsError};
 use crate::config::{EtcdUrl, Security};
 use crate::net::Reregister;
-use rusd_x509::Reason;
+use rusd_x509::{Reason, Role};
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
@@ -71,12 +73,17 @@ impl Connector {
             .server_name
             .as_deref()
             .unwrap_or(url.server_name());
-        let connector = TlsConnector::from(Arc::new(self.config(name)?));
+        let trust = self.0.trust();
+        let connector = TlsConnector::from(Arc::new(self.config(trust.clone(), name)?));
+        let handshake = Handshake::begin(&self.0, trust, Role::Server);
         // rustls cannot send a name such as `etcd.1`, and sends no name for an address. The verifier checks `name`.
         let sent = ServerName::try_from(name.to_owned())
             .unwrap_or_else(|_| ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into()));
         match connector.connect(sent, stream).await {
-            Ok(stream) => Ok(Box::new(stream)),
+            Ok(stream) => {
+                let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+                handshake.follow(chain.to_vec(), url.to_string(), stream)
+            }
             Err(error) => Err(io::Error::new(error.kind(), Reason::of(&error).text)),
         }
     }
@@ -109,7 +116,7 @@ impl Connector {
         })
     }
 
-    fn config(&self, server_name: &str) -> io::Result<ClientConfig> {
+    fn config(&self, trust: Trust, server_name: &str) -> io::Result<ClientConfig> {
         let attempt = Arc::<Attempt>::default();
         attempt.note_server_name(server_name);
         let builder = self
@@ -117,7 +124,7 @@ impl Connector {
             .builder(ClientConfig::builder_with_provider, &attempt)?;
         let builder = builder
             .dangerous()
-            .with_custom_certificate_verifier(self.0.verifier(attempt));
+            .with_custom_certificate_verifier(self.0.verifier(trust, attempt));
         let mut config = match self.0.own() {
             Some(own) => builder.with_client_cert_resolver(own),
             None => builder.with_no_client_auth(),

@@ -1,7 +1,7 @@
-//! The files of one end of connections, as they are at each handshake (T-01).
+//! The files of one end of connections, as they are now (T-01).
 
 use super::attempt::Attempt;
-use super::verifier::Verifier;
+use super::verifier::{Trust, Verifier};
 use super::{key_exchange, self_signed, server_name};
 use crate::config::{KeyPair, Security, TlsVersion};
 use crate::reload::Reloading;
@@ -111,14 +111,27 @@ impl Credentials {
         ]
     }
 
-    /// What it asks of the other now.
-    pub(super) fn verifier(&self, attempt: Arc<Attempt>) -> Arc<Verifier> {
-        Arc::new(Verifier {
+    /// The CA bundle and the revocation lists, as they are now.
+    pub(super) fn trust(&self) -> Trust {
+        Trust {
             authorities: self
                 .authorities
                 .as_ref()
                 .map_or_else(Authorities::system, Reloading::current),
             revocations: self.revocations.as_ref().map(Reloading::current),
+        }
+    }
+
+    /// Whether a change of a file can withdraw the trust in a certificate.
+    pub(super) fn can_revoke(&self) -> bool {
+        !self.security.skips_verification
+            && (self.authorities.is_some() || self.revocations.is_some())
+    }
+
+    /// What it asks of the other end.
+    pub(super) fn verifier(&self, trust: Trust, attempt: Arc<Attempt>) -> Arc<Verifier> {
+        Arc::new(Verifier {
+            trust,
             allowed: self.security.allowed.clone(),
             takes_any_server: self.security.skips_verification,
             attempt,

@@ -3,8 +3,9 @@
 //! | file | holds |
 //! |---|---|
 //! | `acceptor`, `connector` | the two sides of a handshake |
-//! | `credentials` | the files of one end, as they are at each handshake |
+//! | `credentials` | the files of one end, as they are now |
 //! | `verifier` | all that is asked of the other end's certificate, as rustls wants it |
+//! | `recheck`, `revocable` | closing open connections whose certificate is no longer trusted |
 //! | `metrics` | which files cannot be reloaded |
 //! | `key_exchange`, `server_name` | key exchange groups and server names that Go accepts and rustls does not |
 //! | `shared_ca` | whether the peer port accepts the certificates of clients |
@@ -23,7 +24,9 @@ mod connector;
 mod credentials;
 mod key_exchange;
 mod metrics;
+mod recheck;
 mod reverse_names;
+mod revocable;
 mod self_signed;
 mod server_name;
 mod shared_ca;

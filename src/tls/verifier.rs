@@ -10,11 +10,36 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use std::sync::Arc;
 
+/// One version of the CA bundle and of the revocation lists.
+#[derive(Clone, Debug)]
+pub(super) struct Trust {
+    pub(super) authorities: Arc<Authorities>,
+    pub(super) revocations: Option<Arc<Revocations>>,
+}
+
+impl Trust {
+    pub(super) fn verify(
+        &self,
+        der: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        role: Role,
+        now: UnixTime,
+    ) -> Result<(), CertificateError> {
+        self.authorities
+            .verify(der, intermediates, role, now, self.revocations.as_deref())
+    }
+
+    /// Whether no file was reloaded between the two.
+    pub(super) fn is_same_version(&self, other: &Self) -> bool {
+        let lists = |it: &Self| it.revocations.as_ref().map(Arc::as_ptr);
+        Arc::ptr_eq(&self.authorities, &other.authorities) && lists(self) == lists(other)
+    }
+}
+
 /// The rules of one handshake.
 #[derive(Debug)]
 pub(super) struct Verifier {
-    pub(super) authorities: Arc<Authorities>,
-    pub(super) revocations: Option<Arc<Revocations>>,
+    pub(super) trust: Trust,
     pub(super) allowed: AllowedNames,
     pub(super) takes_any_server: bool,
     pub(super) attempt: Arc<Attempt>,
@@ -28,8 +53,7 @@ impl Verifier {
         role: Role,
         now: UnixTime,
     ) -> Result<Certificate<'a>, CertificateError> {
-        self.authorities
-            .verify(der, intermediates, role, now, self.revocations.as_deref())?;
+        self.trust.verify(der, intermediates, role, now)?;
         let certificate = Certificate::parse(der)?;
         let is_allowed = match &self.allowed {
             AllowedNames::Any => true,
@@ -81,7 +105,7 @@ macro_rules! verify_signatures {
 
 impl ClientCertVerifier for Verifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.authorities.hints()
+        self.trust.authorities.hints()
     }
 
     fn verify_client_cert(
