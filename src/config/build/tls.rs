@@ -93,6 +93,10 @@ impl Port<'_> {
         };
         let is_automatic: bool = settings.get(&flag("auto-tls"))?;
         let years = settings.get("self-signed-cert-validity")?;
+        // Peer requests are authenticated without TLS too, so the peer flags cause only warnings.
+        if *name == "client" {
+            self.refuse_void_rules(settings, &security, is_automatic)?;
+        }
         let warnings = self.warnings(&security, is_automatic);
         settings
             .warnings
@@ -143,6 +147,56 @@ impl Port<'_> {
                 "allowed common names and host names are mutually exclusive",
             )),
         }
+    }
+
+    /// Refuses rules for client certificates if a TLS listener would ask no client for a certificate.
+    fn refuse_void_rules(
+        &self,
+        settings: &Settings,
+        given: &Security,
+        is_automatic: bool,
+    ) -> Result<(), ConfigError> {
+        let Some(url) = self.urls.iter().find(|url| url.scheme().is_tls()) else {
+            return Ok(());
+        };
+        let (cause, remedy) = match given.key_pair {
+            None if is_automatic => (
+                "with --auto-tls",
+                "replace --auto-tls with --cert-file, --key-file and --trusted-ca-file",
+            ),
+            Some(_) if !given.is_mutual() => {
+                ("without --trusted-ca-file", "give --trusted-ca-file")
+            }
+            _ => return Ok(()),
+        };
+        let place = |flag| settings.place(flag);
+        let rules = [
+            given.client_cert_auth.then(|| place("client-cert-auth")),
+            given
+                .trusted_ca_file
+                .is_some()
+                .then(|| place("trusted-ca-file")),
+            given.crl_file.is_some().then(|| place("client-crl-file")),
+            match given.allowed {
+                AllowedNames::Any => None,
+                AllowedNames::Hosts(_) => Some(place("client-cert-allowed-hostname")),
+                AllowedNames::CommonNames(_) => {
+                    Some("client-transport-security.allowed-cn".to_owned())
+                }
+            },
+        ];
+        let rules = rules
+            .into_iter()
+            .flatten()
+            .collect::<Vec<_>>()
+            .join(" and ");
+        if rules.is_empty() {
+            return Ok(());
+        }
+        Err(rule(format!(
+            "{rules} cannot reject any client, because {cause} no client of {url} is asked for a certificate: \
+             {remedy}, or remove {rules}"
+        )))
     }
 
     /// What etcd starts with, though it protects less than it seems to.
