@@ -115,7 +115,7 @@ pub struct Listen {
 /// A list of names that are allowed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Allowed {
-    /// Every name: `*`, or an empty list.
+    /// Every name.
     All,
     /// These names alone, sorted.
     Only(Vec<String>),

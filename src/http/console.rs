@@ -1,9 +1,9 @@
 //! The web console at `/ui/`.
 
+use super::origins::HOST_REMEDY;
 use super::{Body, Origins, gateway, metrics};
 use crate::api::relaying::AnyRpc;
 use crate::api::{Context, Peer, Rpc};
-use crate::config::EtcdUrl;
 use crate::rpc::relay::Link;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -13,18 +13,13 @@ use rusd_gateway::errors;
 use rusd_proto::EtcdError;
 use std::sync::Arc;
 
-const HOST_REMEDY: &str = "use an IP address or an advertised client URL, or add the name to --host-whitelist. \
-    A proxy that terminates TLS must set X-Forwarded-Proto";
-
 pub(super) async fn answer(
     request: Request<Incoming>,
     context: &Context,
     origins: &Origins,
     peer: &Arc<Peer>,
 ) -> Response<Body> {
-    // TLS rules out DNS rebinding. A `--host-whitelist` with names has accepted the host already.
-    let is_own =
-        |name: &str| peer.is_secure || origins.hosts.is_some() || is_advertised(context, name);
+    let is_own = |name: &str| origins.is_own_name(name, peer, Some(context));
     let mut response = match guard::check(&request, is_own) {
         Ok(()) => match serve(request, context, origins, peer).await {
             Ok(response) => response,
@@ -60,15 +55,6 @@ async fn serve(
         metrics::prefers_gzip(request.headers()),
     );
     Ok(rusd_console::serve(request, &config, accepts_gzip).await)
-}
-
-fn is_advertised(context: &Context, name: &str) -> bool {
-    let members = context.members().into_iter();
-    let mut urls = members.flat_map(|member| member.client_ur_ls);
-    urls.any(|url| {
-        let url = url.parse::<EtcdUrl>();
-        url.is_ok_and(|url| url.host().is_some_and(|it| it.eq_ignore_ascii_case(name)))
-    })
 }
 
 fn config(context: &Context, origins: &Origins, peer: &Peer) -> Config {

@@ -9,6 +9,7 @@ mod origins;
 pub(crate) mod pprof;
 
 pub use origins::Origins;
+pub(crate) use origins::refuse_rebound_page;
 
 use crate::api::{Api, Context, Peer};
 use crate::listen::Sequel;
@@ -138,20 +139,20 @@ impl Http {
             return sent(Box::pin(response).await, call);
         }
         let origin = request.headers().get(http::header::ORIGIN).cloned();
+        let api = self.api.get();
+        let is_gateway = self.has_gateway && gateway::below_prefix(request.uri().path()).is_some();
+        let is_own = |name: &str| {
+            let context = api.map(|api| api.context());
+            self.origins.is_own_name(name, &client.peer, context)
+        };
         let mut response = if request.method() == Method::OPTIONS && self.surface == Surface::Client
         {
             sent(Response::default(), call)
-        } else if self.has_gateway
-            && gateway::below_prefix(request.uri().path()).is_some()
-            && let Some(api) = self.api.get()
-        {
-            match self.origins.guard_upgrade(request.headers_mut()) {
-                true => gateway::answer(api, request, client, call).await,
-                false => sent(
-                    text(StatusCode::FORBIDDEN, "the origin is not in --cors\n"),
-                    call,
-                ),
-            }
+        } else if let Some(refusal) = self.origins.refuse_page(&request, is_gateway, is_own) {
+            sent(refusal, call)
+        } else if is_gateway && let Some(api) = api {
+            self.origins.remove_foreign_cookies(request.headers_mut());
+            gateway::answer(api, request, client, call).await
         } else {
             sent(self.route(&request).await, call)
         };

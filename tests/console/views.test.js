@@ -13,7 +13,7 @@ const LEASE = { ID: "9223372036854775783", hex: "7fffffffffffffe7" };
 
 let browser, cluster, client;
 before(async () => {
-  const flags = [`--backup-url=file://${join(scratch, "backup")}`];
+  const flags = [`--backup-url=file://${join(scratch, "backup")}`, "--cors=*"];
   [browser, cluster] = await Promise.all([launch(), startCluster({ names: [NAME], flags })]);
   client = cluster.client;
   await client.call("lease/grant", { ID: LEASE.ID, TTL: 3000 });

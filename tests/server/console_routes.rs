@@ -94,7 +94,10 @@ fn assert_other_sites_are_refused(server: &Server, login: &str) {
 #[test]
 fn other_sites_cannot_use_the_console_with_auth_off_or_on() {
     let directory = tempfile::tempdir().unwrap();
-    let mut server = Server::start(directory.path(), &Options::args(&["--bcrypt-cost=4"]));
+    let mut server = Server::start(
+        directory.path(),
+        &Options::args(&["--bcrypt-cost=4", "--cors=*"]),
+    );
     let line = server.wait_for_log("serving the web console");
     assert!(
         line.contains(&format!("{}/ui/", server.client_url)),
@@ -124,6 +127,42 @@ fn other_sites_cannot_use_the_console_with_auth_off_or_on() {
         (&config["auth_enabled"], &config["exposure"]),
         (&json!(true), &Value::Null)
     );
+}
+
+#[test]
+fn p_07_by_default_another_site_gets_nothing_and_programs_get_everything() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path(), &Options::args(&["--cors="]));
+    let (origin, host) = ("origin: http://other.example", "host: other.example");
+    for path in ["/v3/kv/put", "/v3beta/kv/put"] {
+        let put = |headers| {
+            send(
+                &server,
+                &format!("POST {path}"),
+                headers,
+                r#"{"key":"YQ=="}"#,
+            )
+            .0
+        };
+        let (cross_origin, rebound) = ([origin], [origin, host]);
+        assert!(
+            put(&cross_origin).contains(" 403 ") && put(&rebound).contains(" 421 "),
+            "{path}"
+        );
+    }
+    let range = post(&server, "/v3/kv/range", &[host], json!({"key": "YQ=="}));
+    assert_eq!(range["header"]["revision"], "1", "{range}");
+    for target in ["OPTIONS /v3/kv/put", "GET /debug/vars"] {
+        let (head, _) = send(&server, target, &[origin], "");
+        assert!(!head.contains("access-control"), "{head}");
+    }
+    let browser = "user-agent: Mozilla/5.0 (X11) Gecko/20100101 Firefox/140.0";
+    for target in ["GET /debug/vars", "GET /metrics"] {
+        assert_eq!(status(&server, target, &[host, browser]), 421, "{target}");
+        assert_eq!(status(&server, target, &[browser]), 200, "{target}");
+        assert_eq!(status(&server, target, &[host]), 200, "{target}");
+    }
+    assert_eq!(config(&server)["exposure"], Value::Null);
 }
 
 #[test]
@@ -158,7 +197,10 @@ fn the_console_is_off_with_its_flag_or_without_the_gateway() {
 #[test]
 fn insight_is_for_root_and_reports_the_exposure() {
     let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path(), &Options::args(&["--bcrypt-cost=4"]));
+    let server = Server::start(
+        directory.path(),
+        &Options::args(&["--bcrypt-cost=4", "--cors=*"]),
+    );
     let insight = |name: &str, headers: &[&str], body| {
         post(&server, &format!("/v3/rusd/insight/{name}"), headers, body)
     };

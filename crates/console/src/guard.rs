@@ -55,23 +55,39 @@ impl Refusal {
     }
 }
 
-/// Checks the host and the origin of a request. IP addresses and `localhost` cannot be rebound, so they are always
-/// accepted, and so is a name for which a proxy has terminated TLS. `is_own_name` decides about other host names.
-pub fn check<B>(request: &Request<B>, is_own_name: impl Fn(&str) -> bool) -> Result<(), Refusal> {
-    let text = |name| {
-        let value = request.headers().get(name)?;
-        Some(value.to_str().unwrap_or_default())
-    };
-    let host = text(HOST.as_str()).or(request.uri().authority().map(|it| it.as_str()));
-    let host = host.unwrap_or_default();
-    let name = without_port(host);
+fn text<'a, B>(request: &'a Request<B>, name: &str) -> Option<&'a str> {
+    let value = request.headers().get(name)?;
+    Some(value.to_str().unwrap_or_default())
+}
+
+fn host<B>(request: &Request<B>) -> &str {
+    let authority = request.uri().authority().map(|it| it.as_str());
+    text(request, HOST.as_str())
+        .or(authority)
+        .unwrap_or_default()
+}
+
+/// Checks the host of a request. IP addresses and `localhost` cannot be rebound, so they are always accepted, and so
+/// is a name for which a proxy has terminated TLS. `is_own_name` decides about other host names.
+pub fn check_host<B>(
+    request: &Request<B>,
+    is_own_name: impl Fn(&str) -> bool,
+) -> Result<(), Refusal> {
+    let name = without_port(host(request));
     let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-    let site = text("sec-fetch-site");
     // A page can set X-Forwarded-Proto. It cannot set Sec-Fetch-Site, which browsers omit for a name without TLS.
-    let had_tls = site.is_some() && text("x-forwarded-proto") == Some("https");
-    if !is_address && !had_tls && !name.eq_ignore_ascii_case("localhost") && !is_own_name(name) {
-        return Err(Refusal::Host);
-    }
+    let had_tls = text(request, "sec-fetch-site").is_some()
+        && text(request, "x-forwarded-proto") == Some("https");
+    let is_accepted =
+        is_address || had_tls || name.eq_ignore_ascii_case("localhost") || is_own_name(name);
+    is_accepted.then_some(()).ok_or(Refusal::Host)
+}
+
+/// Checks the host of a request, as [`check_host`] does, and then its origin.
+pub fn check<B>(request: &Request<B>, is_own_name: impl Fn(&str) -> bool) -> Result<(), Refusal> {
+    check_host(request, is_own_name)?;
+    let (host, text) = (host(request), |name| text(request, name));
+    let site = text("sec-fetch-site");
     // The scheme is not compared, because a proxy may terminate TLS.
     let is_foreign = |origin: &str| {
         let authority = origin.split_once("://").map(|it| it.1);

@@ -122,14 +122,14 @@ pub struct Probe {
 pub struct Exposure {
     /// By a cross-origin request, because `--cors` is open.
     pub any_origin: bool,
-    /// By DNS rebinding, because `--host-whitelist` is open and there is no TLS.
+    /// By DNS rebinding, because there is no TLS and `--host-whitelist` is open. On rusd, `--cors` must be open too.
     pub any_host: bool,
 }
 
 impl Exposure {
     /// The remedy for any exposure.
-    pub const REMEDY: &str = "Enable auth, or require client certificates. Listing your own names in --cors and \
-                              --host-whitelist stops other sites from reading, but not from writing.";
+    pub const REMEDY: &str = "Enable auth, or require client certificates. On rusd, it is enough to remove * from \
+                              --cors. On etcd, --cors and --host-whitelist stop only the reading.";
 
     /// The flags that are open, as a clause. None if there is no exposure.
     pub fn open_flags(self) -> Option<&'static str> {

@@ -74,7 +74,10 @@ pub(super) fn listen(settings: &Settings) -> Result<Listen, ConfigError> {
         reuse_port: settings.get("socket-reuse-port")?,
         reuse_address: settings.get("socket-reuse-address")?,
         cors: allowed(settings.get("cors")?),
-        host_whitelist: allowed(settings.get("host-whitelist")?),
+        host_whitelist: match allowed(settings.get("host-whitelist")?) {
+            Allowed::Only(names) if names.is_empty() => Allowed::All,
+            names => names,
+        },
         gateway: settings.get("enable-grpc-gateway")?,
         max_concurrent_streams: match settings.get("max-concurrent-streams")? {
             0 => u32::MAX,
@@ -88,7 +91,7 @@ pub(super) fn listen(settings: &Settings) -> Result<Listen, ConfigError> {
 }
 
 fn allowed(mut names: Vec<String>) -> Allowed {
-    if names.is_empty() || names.iter().any(|name| name == "*") {
+    if names.iter().any(|name| name == "*") {
         return Allowed::All;
     }
     names.sort();

@@ -179,7 +179,8 @@ pub(super) const TABLE: &[Flag] = sections! {
         "cipher-suites", List, "", Works, "TLS cipher suites to allow.";
         "tls-min-version", Word(&["", "TLS1.2", "TLS1.3"]), "TLS1.2", Works, "Minimum TLS version.";
         "tls-max-version", Word(&["", "TLS1.2", "TLS1.3"]), "", Works, "Maximum TLS version.";
-        "cors", Origins, "*", Works, "Origins allowed to call the HTTP endpoints from a browser. * or empty: all.";
+        "cors", Origins, "", Works,
+            "Origins of other web pages that may call the HTTP endpoints, as SCHEME://HOST:PORT. Empty: none. *: all.";
         "host-whitelist", List, "*", Works, "Host header values allowed in HTTP requests without TLS. * or empty: all.";
         "auth-token", Text, "simple", Works,
             "Type of auth token: simple, or jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m.";

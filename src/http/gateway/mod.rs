@@ -18,6 +18,7 @@ mod values;
 mod websocket;
 
 pub use values::Values;
+pub(super) use websocket::is_websocket;
 
 use super::{AnyBody, Client, Sent, sent, text};
 use crate::api::{Api, CallType, Caller, context::TRANSPORT_OVERHEAD_BYTES};
@@ -67,7 +68,7 @@ pub(super) async fn answer(
         return sent(text(StatusCode::BAD_REQUEST, COMMON_NAME_IGNORED), call);
     }
     let exchange = Exchange::new(api, &request, client);
-    if websocket::is_asked_for(request.headers()) {
+    if is_websocket(request.headers()) {
         return sent(
             websocket::accept(request, exchange, client, call.clone()),
             call,

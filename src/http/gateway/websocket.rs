@@ -44,7 +44,7 @@ type Socket = WebSocketStream<Join<Metered<ReadHalf<TokioIo<Upgraded>>>, Sink>>;
 /// It stays locked while a frame is open.
 type Sender = Mutex<Frames<WriteHalf<TokioIo<Upgraded>>>>;
 
-pub(super) fn is_asked_for(headers: &HeaderMap) -> bool {
+pub(in crate::http) fn is_websocket(headers: &HeaderMap) -> bool {
     let protocol = headers.get(UPGRADE);
     protocol.is_some_and(|protocol| protocol.as_bytes().eq_ignore_ascii_case(b"websocket"))
 }

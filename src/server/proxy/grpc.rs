@@ -3,7 +3,7 @@
 use super::flags::Flags;
 use super::{Failure, addresses, security};
 use crate::config::Scheme;
-use crate::http::{Body, metrics, pprof};
+use crate::http::{Body, metrics, pprof, refuse_rebound_page};
 use crate::listen::gather::GatheringIo;
 use crate::listen::handshakes::Handshakes;
 use crate::listen::keepalive::KeepAlivePolicy;
@@ -13,7 +13,6 @@ use crate::process::{self, ServiceState};
 use crate::server::bind::{KEEPALIVE_INTERVAL, KEEPALIVE_MIN_TIME, KEEPALIVE_TIMEOUT};
 use crate::server::limits::{connection_limit, reserve_connections};
 use futures_util::future::BoxFuture;
-use http::request::Parts;
 use http::{Request, Response, StatusCode};
 use http_body_util::Either;
 use hyper::body::Incoming;
@@ -62,10 +61,12 @@ pub(super) async fn serve(
     crate::process_metrics::init_process();
     let proxy = Proxy::start_with(settings, lock_names(flags), dial_grpc, dial_http);
     let app = |has_grpc| {
+        let advertised = advertised_host(flags);
         let (proxy, has_pprof) = (proxy.clone(), has_grpc && flags.is_on("enable-pprof"));
         move |peer| {
             App(Arc::new(Routes {
                 proxy: proxy.clone(),
+                advertised: advertised.clone(),
                 peer,
                 has_grpc,
                 has_pprof,
@@ -93,6 +94,12 @@ pub(super) async fn serve(
     )
     .await;
     Ok(())
+}
+
+fn advertised_host(flags: &Flags) -> Option<Arc<str>> {
+    let text = flags.text("advertise-client-url")?;
+    let url = addresses::url("advertise-client-url", &text, Scheme::Http).ok()?;
+    url.host().map(Arc::from)
 }
 
 fn lock_names(flags: &Flags) -> LockNames {
@@ -175,21 +182,33 @@ struct App(Arc<Routes>);
 
 struct Routes {
     proxy: Arc<Proxy>,
+    /// The host in `--advertise-client-url`.
+    advertised: Option<Arc<str>>,
     peer: Arc<Peer>,
     has_grpc: bool,
     has_pprof: bool,
 }
 
 impl Routes {
-    async fn http(&self, request: Parts) -> Response<Body> {
+    async fn http(&self, request: Request<()>) -> Response<Body> {
         listen::own_task().await;
-        match request.uri.path() {
+        let is_advertised = |name: &str| {
+            self.advertised
+                .iter()
+                .any(|it| it.eq_ignore_ascii_case(name))
+        };
+        let is_own = |name: &str| self.peer.is_secure || is_advertised(name);
+        let remedy = "use an IP address, or the host in --advertise-client-url";
+        if let Some(refusal) = refuse_rebound_page(&request, is_own, remedy) {
+            return refusal;
+        }
+        match request.uri().path() {
             "/health" => self.proxy.health(false).await,
             "/proxy/health" => self.proxy.health(true).await,
             "/metrics" => self.proxy.member_metrics().await,
-            "/proxy/metrics" => metrics::scrape(&request.headers),
+            "/proxy/metrics" => metrics::scrape(request.headers()),
             path if self.has_pprof && path.starts_with(pprof::PREFIX) => {
-                pprof::serve(path, request.uri.query().unwrap_or_default()).await
+                pprof::serve(path, request.uri().query().unwrap_or_default()).await
             }
             _ => {
                 let mut response = Response::new("404 page not found\n".into());
@@ -231,6 +250,6 @@ impl hyper::service::Service<Request<Incoming>> for App {
                     .map(Either::Left))
             });
         }
-        Box::pin(async move { Ok(routes.http(request.into_parts().0).await.map(Either::Right)) })
+        Box::pin(async move { Ok(routes.http(request.map(drop)).await.map(Either::Right)) })
     }
 }

@@ -110,7 +110,7 @@ func TestConsoleOfMixedCluster(t *testing.T) {
 	needRusdctl(t)
 	cluster := harness.Need(harness.StartCluster([]harness.Options{
 		{Bin: harness.EtcdBin()}, {Bin: harness.SubjectBin()}, {Bin: harness.SubjectBin()},
-	}))(t)
+	}, "--cors=*"))(t)
 	defer cluster.Close()
 	etcd, member, victim := cluster.Members[0], cluster.Members[1], cluster.Members[2]
 	console := startConsole(t, "--endpoints", victim.ClientURL+","+etcd.ClientURL)

@@ -10,7 +10,7 @@ import (
 
 func TestDoctorOmitsOkFindingsOnlyOnATerminal(t *testing.T) {
 	needRusdctl(t)
-	cluster := harness.Need(harness.StartCluster([]harness.Options{{Bin: harness.SubjectBin()}}))(t)
+	cluster := harness.Need(harness.StartCluster([]harness.Options{{Bin: harness.SubjectBin()}}, "--cors=*"))(t)
 	defer cluster.Close()
 	for suffix, listsOk := range map[string]bool{"": false, "--all": true, "| cat": true, "-w json": true} {
 		command := `"$PROGRAM" doctor --dial-timeout=30s --command-timeout=30s ` + suffix

@@ -212,7 +212,12 @@ func TestConfigurations(t *testing.T) {
 		_, bases[label], _ = plain.start(bin)
 	}
 	for _, name := range slices.Sorted(maps.Keys(bases["etcd"])) {
-		if etcd, rusd := bases["etcd"][name], bases["rusd"][name]; etcd != rusd {
+		etcd, rusd := bases["etcd"][name], bases["rusd"][name]
+		if name == "cors" && !harness.SelfCheck() {
+			// By default, rusd allows no other origin.
+			etcd = "[]"
+		}
+		if etcd != rusd {
 			t.Errorf("%s: etcd %s, rusd %s", name, etcd, rusd)
 		}
 	}

@@ -31,13 +31,14 @@ type browser struct {
 	log    *transcript
 }
 
+// browsers gives both servers etcd's default of --cors.
 func browsers(t *testing.T, f func(b *browser, side *harness.Side) error, flags ...string) {
 	both(t, func(ctx context.Context, side *harness.Side, _ *clientv3.Client, l *transcript) error {
 		if err := f(&browser{ctx, side.Server.ClientURL, http.DefaultClient, l}, side); err != nil {
 			return err
 		}
 		return ctx.Err()
-	}, flags...)
+	}, append([]string{"--cors=*"}, flags...)...)
 }
 
 // open takes "METHOD PATH [BODY]", and headers as "Name: value".
@@ -231,10 +232,14 @@ func TestAWebSocketAnswersPingsAndEndsWithTheServer_P09(t *testing.T) {
 }
 
 func TestTheGatewayIsBehindTheChecksOfHostAndOrigin_P06_P07(t *testing.T) {
-	browsers(t, func(b *browser, _ *harness.Side) error {
+	browsers(t, func(b *browser, side *harness.Side) error {
 		b.askCode(`POST /v3/kv/put {"key":"YQ=="}`, "Host: other.example")
 		b.ask(`POST /v3/kv/range {"key":"YQ=="}`, "Origin: http://page.example:1")
-		b.ask(`POST /v3/kv/range`, "Origin: http://other.example:1")
+		// etcd runs the call, and only keeps the page from reading the response.
+		head, _ := b.answer(`POST /v3/kv/range {"key":"YQ=="}`, "Origin: http://other.example:1")
+		if refused := strings.HasPrefix(head, "403 "); refused != (side.Label == "rusd" && !harness.SelfCheck()) {
+			t.Errorf("%s answers another origin with %s", side.Label, head)
+		}
 		return nil
 	}, "--host-whitelist=127.0.0.1", "--cors=http://page.example:1")
 }

@@ -464,7 +464,7 @@ func TestFewDescriptors_V11(t *testing.T) {
 // TestHosts_P06_P07 checks the host whitelist and the cross-origin headers.
 func TestHosts_P06_P07(t *testing.T) {
 	t.Parallel()
-	for _, flags := range [][]string{nil, {"--host-whitelist=allowed.example,127.0.0.1"}, {"--cors=http://good.example:80"}} {
+	for _, flags := range [][]string{{"--cors=*"}, {"--cors=*", "--host-whitelist=allowed.example,127.0.0.1"}, {"--cors=http://good.example:80"}} {
 		onBoth(t, fmt.Sprint(flags), func(addr string) string {
 			out := ""
 			for _, r := range []struct{ method, host, origin string }{

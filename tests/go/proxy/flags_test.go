@@ -247,3 +247,21 @@ func TestASharedKeepAliveGrantsNothing(t *testing.T) {
 		contains(t, besideRoot(revoked), "permission denied")
 	})
 }
+
+func TestABrowserReadsNoMetricsUnderAForeignName(t *testing.T) {
+	t.Parallel()
+	const browser = "Mozilla/5.0 (X11) Gecko/20100101 Firefox/140.0"
+	proxy := start(t, "grpc-proxy", startMember(t, h.SubjectBin()).Addr, "--advertise-client-url=own.example:1")
+	for _, c := range []struct {
+		host, agent string
+		status      int
+	}{{"other.example", browser, 421}, {"own.example", browser, 200}, {proxy.Addr, browser, 200}, {"other.example", "Prometheus/3", 200}} {
+		request := h.Need(http.NewRequestWithContext(t.Context(), "GET", "http://"+proxy.Addr+"/proxy/metrics", nil))(t)
+		request.Host, request.Header["User-Agent"] = c.host, []string{c.agent}
+		response := h.Need(http.DefaultClient.Do(request))(t)
+		response.Body.Close()
+		if response.StatusCode != c.status {
+			t.Errorf("%+v: %s", c, response.Status)
+		}
+	}
+}
