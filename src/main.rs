@@ -19,13 +19,19 @@ use tracing::{error, info, warn};
 static ALLOCATOR: process::Allocator = process::Allocator;
 
 fn main() -> ExitCode {
+    #[allow(unsafe_code)]
+    // SAFETY: Nothing has run yet, so there is no other thread.
+    unsafe {
+        rusd_command_line::hide_secrets(config::flags::is_secret);
+    }
     process::install_panic_hook();
     process::make_files_private();
     process::ignore_stray_signals();
-    if let Some(code) = server::proxy::run(&std::env::args_os().collect::<Vec<_>>()) {
+    let words = rusd_command_line::original();
+    if let Some(code) = server::proxy::run(words) {
         return code;
     }
-    let mut args = std::env::args_os().skip(1).peekable();
+    let mut args = words.iter().skip(1).cloned().peekable();
     let only_checks = args.next_if(|word| word == "check-config").is_some();
     match config::load(args, config::process_env()) {
         Ok(Action::PrintVersion(text) | Action::PrintHelp(text)) => print(&text),

@@ -2,6 +2,7 @@
 
 use crate::Result;
 use crate::client::Url;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint, value_parser};
 use std::ffi::OsString;
@@ -33,7 +34,7 @@ fn global_flags() -> [Arg; 10] {
         file("cert", "Client certificate"),
         file("key", "Private key for --cert"),
         flag("user", "NAME[:PASSWORD]", "User to log in as"),
-        flag("password", "PASSWORD", "Password for --user, which is then only a name"),
+        flag("password", "PASSWORD", "Password for --user, which is then only a name").allow_hyphen_values(true),
         flag("insecure-skip-tls-verify", "BOOL", "Accept any server certificate")
             .num_args(0..=1).require_equals(true).default_missing_value("true"),
         flag("dial-timeout", "DURATION", "Timeout of each connection attempt").default_value("2s"),
@@ -41,6 +42,32 @@ fn global_flags() -> [Arg; 10] {
         flag("write-out", "FORMAT", "Output format; simple is the same as table")
             .short('w').value_parser(FORMATS).default_value("table"),
     ]
+}
+
+/// Whether the value of the flag `name` must not be shown.
+pub fn is_secret(name: &str) -> bool {
+    ["user", "password"].contains(&name)
+}
+
+/// Parses a command line, which begins with the program. An error quotes no secret.
+pub fn parse(words: &[OsString]) -> clap::error::Result<ArgMatches> {
+    command().try_get_matches_from(words).map_err(|error| {
+        let shown = rusd_command_line::without_secrets(words, is_secret);
+        let error = command().try_get_matches_from(&shown).err().unwrap_or(error);
+        let unknown = error.get(ContextKind::InvalidSubcommand).or(error.get(ContextKind::InvalidArg));
+        // A word that follows a secret may be the rest of it.
+        let follows_secret = |word: &String| {
+            let mut pairs = shown.windows(2);
+            !word.starts_with('-') && pairs.any(|pair| pair[0].ends_with("***") && pair[1] == *word)
+        };
+        match unknown {
+            Some(ContextValue::String(word)) if follows_secret(word) => command().error(
+                ErrorKind::UnknownArgument,
+                "the word after --user or --password and its value is not a command: put a value with spaces in quotes",
+            ),
+            _ => error,
+        }
+    })
 }
 
 pub fn command() -> Command {

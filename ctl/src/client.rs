@@ -45,8 +45,10 @@ pub struct Url {
 impl Url {
     /// `default_tls` applies to an address without a scheme.
     pub fn parse(text: &str, default_tls: bool) -> Result<Self> {
+        // What stands before an `@` is a login.
+        let shown = text.rsplit('@').next().unwrap_or_default();
         let invalid =
-            || format!("{text:?} is not HOST:PORT, http://HOST:PORT or https://HOST:PORT");
+            || format!("{shown:?} is not HOST:PORT, http://HOST:PORT or https://HOST:PORT");
         let uri: http::Uri = text.parse().map_err(|_| invalid())?;
         let tls = match uri.scheme_str() {
             None => default_tls,

@@ -10,7 +10,7 @@ use std::time::Duration;
 const ROOT: &str = "root";
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const NOTES: &str = "\
-Give root's password with --user, --password or their variables.
+Give --user=root, and root's password in ETCDCTL_PASSWORD.
 If authentication is disabled, an existing user root is replaced.
 If it is enabled, the command only checks the password.";
 

@@ -1,7 +1,7 @@
 //! `rusdctl`: commands for running rusd, etcd and mixed clusters. It uses only their public client API,
 //! and for the Helm chart that of Kubernetes.
 
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 /// Replaces the standard macro, which panics on a full disk or a closed pipe. A lost message must not stop a command.
 macro_rules! eprint {
@@ -43,7 +43,13 @@ type Result<T> = std::result::Result<T, String>;
 const USAGE_ERROR: u8 = 2;
 
 fn main() -> ExitCode {
-    run(&cli::command().get_matches()).unwrap_or_else(|error| {
+    #[allow(unsafe_code)]
+    // SAFETY: Nothing has run yet, so there is no other thread.
+    unsafe {
+        rusd_command_line::hide_secrets(cli::is_secret);
+    }
+    let matches = cli::parse(rusd_command_line::original()).unwrap_or_else(|error| error.exit());
+    run(&matches).unwrap_or_else(|error| {
         eprintln!("Error: {}", text::printable(&error));
         ExitCode::from(USAGE_ERROR)
     })

@@ -55,21 +55,17 @@ fn takes_next_word(name: &str) -> bool {
 
 /// Reads the arguments after the program's name.
 pub fn parse(args: impl Iterator<Item = OsString>) -> Result<Request, ConfigError> {
-    let mut words = Vec::new();
-    for arg in args {
-        let word = arg
-            .into_string()
-            .map_err(|arg| ConfigError::Usage(format!("the argument {arg:?} is not UTF-8")))?;
-        words.push(word);
-    }
+    let args: Vec<OsString> = args.collect();
+    let shown = rusd_command_line::without_secrets(&args, flags::is_secret);
+    let words = to_text(args, &shown)?;
     if let Some(request) = subcommand(&words) {
         return Ok(request);
     }
     let mut command = server_command();
     let mut normal = vec!["rusd".to_owned()];
-    let mut stray = None;
-    let mut rest = words.into_iter();
-    while let Some(word) = rest.next() {
+    let (mut stray, mut after_secret) = (None, None);
+    let mut rest = words.into_iter().zip(shown);
+    while let Some((word, shown)) = rest.next() {
         let Some(bare) = word
             .strip_prefix("--")
             .or_else(|| word.strip_prefix('-'))
@@ -77,9 +73,9 @@ pub fn parse(args: impl Iterator<Item = OsString>) -> Result<Request, ConfigErro
         else {
             // `--` alone ends the flags; what follows it, like any other word, is no flag.
             stray = if word == "--" {
-                rest.next()
+                rest.next().map(|it| it.1)
             } else {
-                Some(word)
+                Some(shown)
             };
             break;
         };
@@ -88,7 +84,7 @@ pub fn parse(args: impl Iterator<Item = OsString>) -> Result<Request, ConfigErro
             None => (bare, None),
         };
         if name.is_empty() || name.starts_with('-') {
-            return Err(usage(format!("bad flag syntax: {word}")));
+            return Err(usage(format!("bad flag syntax: {shown}")));
         }
         if matches!(name, "h" | "help") {
             check(&mut command, normal)?;
@@ -98,29 +94,58 @@ pub fn parse(args: impl Iterator<Item = OsString>) -> Result<Request, ConfigErro
             });
         }
         if !is_known(name) {
+            let name = shown
+                .trim_start_matches('-')
+                .split('=')
+                .next()
+                .unwrap_or_default();
             return Err(usage(format!("unknown flag --{name}")));
         }
         let value = match value {
             Some(value) => value,
             None if !takes_next_word(name) => "true".to_owned(),
-            None => rest
-                .next()
-                .ok_or_else(|| usage(format!("flag needs an argument: --{name}")))?,
+            None => {
+                rest.next()
+                    .ok_or_else(|| usage(format!("flag needs an argument: --{name}")))?
+                    .0
+            }
         };
+        after_secret = flags::is_secret(name).then(|| name.to_owned());
         add(&mut normal, name, &value);
     }
     let matches = check(&mut command, normal)?;
     if let Some(word) = stray {
-        return Err(ConfigError::Rule(format!("{word:?} is not a valid flag")));
+        return Err(stray_word(&word, after_secret));
     }
-    let mut given = given_flags(&command, &matches);
+    Ok(request(given_flags(&command, &matches)))
+}
+
+fn request(mut given: Vec<GivenFlag>) -> Request {
     let version = given
         .iter()
         .position(|flag| flag.name == "version")
         .map(|position| given.remove(position));
-    Ok(match version {
+    match version {
         Some(flag) if parse_bool(&flag.value) == Ok(true) => Request::Version(given),
         _ => Request::Run(given),
+    }
+}
+
+fn to_text(args: Vec<OsString>, shown: &[String]) -> Result<Vec<String>, ConfigError> {
+    let text = |(arg, shown): (OsString, &String)| {
+        arg.into_string()
+            .map_err(|_| ConfigError::Usage(format!("the argument {shown:?} is not UTF-8")))
+    };
+    args.into_iter().zip(shown).map(text).collect()
+}
+
+/// A word that follows a secret may be the rest of it.
+fn stray_word(word: &str, after_secret: Option<String>) -> ConfigError {
+    ConfigError::Rule(match after_secret {
+        Some(name) => format!(
+            "the word after the value of --{name} is not a valid flag: put a value with spaces in quotes"
+        ),
+        None => format!("{word:?} is not a valid flag"),
     })
 }
 

@@ -209,7 +209,11 @@ fn apply_nested(
     let Yaml::Table(keys) = value else {
         return Err(ConfigError::BadValue {
             place: place(table),
-            value: show(&value),
+            // `password:a`, without a space, makes a text of its whole table.
+            value: match table.starts_with("discovery-config") {
+                true => super::flags::HIDDEN.to_owned(),
+                false => show(&value),
+            },
             reason: "it must be a table of keys".to_owned(),
         });
     };

@@ -111,7 +111,8 @@ pub fn load_again() -> Result<Config, ConfigError> {
         true => read_file(path),
         false => Err(io::Error::other("only a regular file can be reloaded")),
     };
-    match load_with(std::env::args_os().skip(1), process_env(), &read)? {
+    let args = rusd_command_line::original().iter().skip(1).cloned();
+    match load_with(args, process_env(), &read)? {
         Action::Serve(config, _) => Ok(*config),
         _ => Err(ConfigError::Rule("this process is no server".to_owned())),
     }

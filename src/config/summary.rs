@@ -1,11 +1,12 @@
 //! The configuration as one log line shows it.
 
 use super::duration;
+use super::flags::{self, HIDDEN};
 use super::settings::Settings;
 use super::url::Urls;
 use super::value::Value;
 use super::version::{GO_VERSION, RUSD_VERSION, git_sha, go_arch, go_os};
-use super::{Allowed, AutoCompaction, Config, ReportedVersion};
+use super::{Allowed, AutoCompaction, Config, Discovery, ReportedVersion};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -88,8 +89,13 @@ const AS_GIVEN: &[(&str, &str)] = &[
 
 /// What is told as it was given.
 pub(super) fn as_given(settings: &Settings) -> BTreeMap<&'static str, Json> {
-    let told = AS_GIVEN.iter();
-    told.map(|(field, name)| (*field, settings.value(name).map_or(Json::Null, json_of)))
+    let shown = |name| match settings.value(name).map_or(Json::Null, json_of) {
+        value if flags::is_secret(name) && value != "" => json!(HIDDEN),
+        value => value,
+    };
+    AS_GIVEN
+        .iter()
+        .map(|(field, name)| (*field, shown(name)))
         .collect()
 }
 
@@ -137,6 +143,10 @@ impl Config {
     fn told_of_cluster(&self, has_data: bool) -> Vec<Field> {
         let local_address = self.local_address().map(|address| address.to_string());
         let (cluster, listen) = (&self.cluster, &self.listen);
+        let token = match cluster.discovery {
+            Some(Discovery::Service(_)) => HIDDEN,
+            _ => &cluster.token,
+        };
         let initial = |text: String| json!(if has_data { String::new() } else { text });
         vec![
             (
@@ -161,7 +171,7 @@ impl Config {
                 "initial-cluster-state",
                 json!(cluster.initial_state.as_str()),
             ),
-            ("initial-cluster-token", initial(cluster.token.clone())),
+            ("initial-cluster-token", initial(token.to_owned())),
         ]
     }
 

@@ -7,7 +7,17 @@ use config::{File, FileFormat, Map, Source, Value};
 
 pub(super) fn read_toml(text: &str) -> Result<Map<String, Value>, String> {
     let tables = File::from_str(text, FileFormat::Toml).collect();
-    tables.map_err(|error| error.to_string().trim_end().to_owned())
+    tables.map_err(|error| without_excerpt(&error.to_string()))
+}
+
+/// The parser quotes the line, which may hold a secret, between its position and its reason.
+fn without_excerpt(error: &str) -> String {
+    let mut lines = error.trim_end().split('\n');
+    let position = lines.next().unwrap_or_default();
+    match lines.next_back() {
+        Some(reason) => format!("{position}: {reason}"),
+        None => position.to_owned(),
+    }
 }
 
 /// Adds the likely cause to an error of [`read_toml`].

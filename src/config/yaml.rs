@@ -99,7 +99,11 @@ impl<'a> Reader<'a> {
             }
             Some(Err(error)) => {
                 self.line = error.marker().line();
-                Err(error.info().to_owned())
+                // The parser quotes the character, which may begin a secret.
+                Err(match error.info().starts_with("unexpected character") {
+                    true => "a value begins with a reserved character: put it in quotes".to_owned(),
+                    false => error.info().to_owned(),
+                })
             }
             None => Ok(Event::StreamEnd),
         }
@@ -237,13 +241,22 @@ fn nodes(value: &Yaml) -> usize {
 /// A key as Go's JSON has it.
 fn key_text(key: Yaml) -> Result<String, String> {
     Ok(match key {
-        Yaml::Text(text) => text,
+        Yaml::Text(text) => without_value(text),
         Yaml::Bool(value) => value.to_string(),
         Yaml::Int(value) => value.to_string(),
         Yaml::Float(value) => value.to_string(),
         Yaml::Null => "null".to_owned(),
         Yaml::List(_) | Yaml::Table(_) => return Err("a key is a list or a table".to_owned()),
     })
+}
+
+/// After a slip such as `password:a: b` or `password = "a: b"`, a key includes a part of its value. No setting has such
+/// a key, and warnings name it, so that part is left out.
+fn without_value(key: String) -> String {
+    match key.split_once([':', '=']) {
+        Some((name, _)) => format!("{}...", name.trim_end()),
+        None => key,
+    }
 }
 
 fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Yaml {

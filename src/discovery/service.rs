@@ -159,7 +159,7 @@ impl Service {
         });
         let mut client = KvClient::new(self.0.channel.clone());
         self.0.in_time(client.put(request)).await?;
-        info!(member = %own, key = registry.own_key, "register member itself successfully");
+        info!(member = %own, "register member itself successfully");
         Ok(())
     }
 

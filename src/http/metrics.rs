@@ -1,6 +1,7 @@
 //! `/metrics` (P-13) and `/debug/vars` (P-14).
 
 use super::{Body, json, text};
+use crate::config::flags;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE};
@@ -117,22 +118,8 @@ pub(super) fn prefers_gzip(headers: &HeaderMap) -> bool {
     gzip > plain
 }
 
-fn without_passwords(words: impl Iterator<Item = String>) -> Vec<String> {
-    let is_secret = |flag: &str| {
-        flag.starts_with('-')
-            && (flag.ends_with("-password") || flag.ends_with("-membership-token"))
-    };
-    let mut follows = false;
-    let shown = |word: String| match word.split_once('=') {
-        _ if std::mem::replace(&mut follows, is_secret(&word)) => "***".to_owned(),
-        Some((flag, _)) if is_secret(flag) => format!("{flag}=***"),
-        _ => word,
-    };
-    words.map(shown).collect()
-}
-
 pub(crate) fn command_line() -> Vec<String> {
-    without_passwords(std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()))
+    rusd_command_line::without_secrets(rusd_command_line::original(), flags::is_secret)
 }
 
 /// The command line, as Go programs publish it.
@@ -150,16 +137,6 @@ mod tests {
     use super::*;
     use http_body_util::BodyExt;
     use std::io::Read;
-
-    #[test]
-    fn the_command_line_is_published_without_passwords() {
-        let words = "rusd --discovery-password=a -discovery-password b=c --name n".split(' ');
-        let shown = without_passwords(words.map(str::to_owned)).join(" ");
-        assert_eq!(
-            shown,
-            "rusd --discovery-password=*** -discovery-password *** --name n"
-        );
-    }
 
     #[test]
     fn p_13_gzip_is_for_who_likes_it_better() {

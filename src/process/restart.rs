@@ -55,7 +55,7 @@ pub(crate) fn restart_in_place(purpose: &str) {
     }
     tracing::info!("restarting in place, {purpose}");
     crate::logging::flush();
-    let mut words = std::env::args_os();
+    let mut words = rusd_command_line::original().iter().cloned();
     let name = words.next().unwrap_or_default();
     // A package upgrade replaces the file that is running.
     let program = std::env::current_exe()

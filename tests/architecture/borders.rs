@@ -50,6 +50,12 @@ const BORDERS: &[Border] = &[
         home: &["crates/storage/src/engine/store/"],
         why: "an engine is named by its adapter",
     },
+    Border {
+        name: "std::env::args_os",
+        outside: &["src/", "ctl/src/"],
+        home: &["src/bin/rusdutl/"],
+        why: "the secrets in it are overwritten: use rusd_command_line::original",
+    },
     Border { name: "raft_engine", outside: ALL, home: &["actors/raft/src/log/"], why: "the log hides its engine" },
     Border { name: "raft::RawNode", outside: ALL, home: GATE, why: "the gate is around raft-rs" },
     Border { name: "raft::Raft", outside: ALL, home: GATE, why: "the gate is around raft-rs" },

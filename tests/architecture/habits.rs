@@ -24,6 +24,10 @@ const UNSAFE: &[(&str, &str, &str)] = &[
     ("crates/store/src/block/nvme/kernel.rs", "unsafe", "ioctl and passthrough commands have no safe form"),
     ("crates/store/src/executor/ring.rs", "unsafe", "submitting to io_uring has no safe form"),
     ("crates/store/src/executor/slots.rs", "unsafe", "registering buffers has no safe form"),
+    ("crates/command-line/src/memory.rs", "unsafe", "overwriting the arguments of the process has no safe form"),
+    ("crates/command-line/src/lib.rs", "unsafe", "only a process without other threads may overwrite its arguments"),
+    ("src/main.rs", "unsafe", "it hides the secrets in its arguments before it starts a thread"),
+    ("ctl/src/main.rs", "unsafe", "it hides the secrets in its arguments before it starts a thread"),
     ("src/process/files.rs", "unsafe", "umask has no safe form"),
     ("src/process/limits.rs", "unsafe", "getrlimit, setrlimit and mlockall have no safe form"),
     ("src/process/signals.rs", "unsafe", "restoring a signal's default has no safe form"),
@@ -78,6 +82,7 @@ const TIMERS: &[(&str, usize, &str)] = &[
     ("src/peer/snapshot/receive.rs", 1, "lets one response leave before a restart in place"),
     ("src/peer/standalone.rs", 2, "the clock of a core for programs without its actor"),
     ("src/peer/stream.rs", 1, "the heartbeats of one stream"),
+    ("src/tls/recheck.rs", 1, "polls the CA bundles and revocation lists for open connections"),
     ("src/rpc/otlp.rs", 1, "batches spans"),
     ("src/rpc/otlp/retry.rs", 1, "retries an export of spans"),
 ];
@@ -93,6 +98,7 @@ const IGNORED: &[(&str, &str, &str)] = &[
 const WITH_UNSAFE: &[&str] = &[
     "src/lib.rs",
     "actors/mvcc/src/lib.rs",
+    "crates/command-line/src/lib.rs",
     "crates/store/src/lib.rs",
     "crates/storage/src/lib.rs",
 ];

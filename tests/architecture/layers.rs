@@ -69,6 +69,12 @@ const ROOMS: &[Room] = &[
         ours_for_tests: &[],
     },
     Room {
+        name: "rusd-command-line",
+        ours: &[],
+        foreign: &[],
+        ours_for_tests: &[],
+    },
+    Room {
         name: "rusd-storage",
         ours: &["rusd-held", "rusd-proto", "store"],
         foreign: &[
@@ -393,6 +399,7 @@ const ROOMS: &[Room] = &[
             "rusd-archive",
             "rusd-auth",
             "rusd-backup",
+            "rusd-command-line",
             "rusd-compactor",
             "rusd-consistency",
             "rusd-console",
@@ -475,6 +482,7 @@ const ROOMS: &[Room] = &[
         name: "rusdctl",
         ours: &[
             "rusd-archive",
+            "rusd-command-line",
             "rusd-console",
             "rusd-doctor",
             "rusd-gateway",

@@ -13,6 +13,7 @@ mod fairness;
 mod herds;
 mod process;
 mod restore;
+mod secrets;
 mod small_files;
 #[path = "../support/mod.rs"]
 mod support;

@@ -93,3 +93,56 @@ fn an_invalid_size_rate_or_prefix_is_refused_by_name() {
         assert!(status == 2 && text.contains(expected), "{line}: {text}");
     }
 }
+
+#[test]
+fn a_usage_error_quotes_no_secret() {
+    for (args, expected) in [
+        (
+            &["--user", "root", "zq", "doctor"][..],
+            "the word after --user",
+        ),
+        (&["doctor", "--password=a", "zq"], "the word after --user"),
+        (&["doctor", "--password zq"], "--password ***"),
+        (&["doctor", "--password", "-zq"], "a password needs a user"),
+        (&["doctor", "--user=root:zq", "--unknown"], "--unknown"),
+        (
+            &["doctor", "--endpoints=http://root:zq@host"],
+            "\"host\" is not",
+        ),
+    ] {
+        let (status, text) = run(args);
+        assert!(
+            status == 2 && text.contains(expected) && !text.contains("zq"),
+            "{args:?}: {text}"
+        );
+    }
+}
+
+#[test]
+fn ps_shows_no_password() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_rusdctl"));
+    command.env_clear().args([
+        "doctor",
+        "--command-timeout=1m",
+        "--user",
+        "root:private",
+        "--password=private",
+    ]);
+    let mut child = command
+        .arg(format!("--endpoints=http://a:private@{address}"))
+        .spawn()
+        .unwrap();
+    // It has dialed the original address, and now waits for a response.
+    let _connection = listener.accept().unwrap();
+    let ps = Command::new("ps")
+        .args(["-ww", "-o", "args=", "-p", &child.id().to_string()])
+        .output();
+    child.kill().unwrap();
+    child.wait().unwrap();
+    let ps = String::from_utf8(ps.unwrap().stdout).unwrap();
+    let hidden =
+        format!("--user ************ --password=******* --endpoints=http://*********@{address}");
+    assert!(ps.contains(&hidden), "{ps}");
+}

@@ -14,6 +14,9 @@ use super::gates::Gate;
 use super::value::Kind;
 use std::collections::BTreeMap;
 
+/// What errors and logs show in place of a secret.
+pub(super) const HIDDEN: &str = "(hidden)";
+
 /// One setting.
 #[derive(Debug)]
 pub struct Flag {
@@ -98,17 +101,17 @@ impl Flag {
         super::changes::RELOADABLE.contains(&self.name)
     }
 
-    /// Whether its value must not be shown.
+    /// Whether its value must not be shown. A user may be given as `NAME:PASSWORD`.
     pub fn is_secret(&self) -> bool {
         self.name.ends_with("-password")
             || self.name.ends_with("-user")
-            || self.name == super::membership::TOKEN
+            || ["discovery-token", super::membership::TOKEN].contains(&self.name)
     }
 
     /// What may be shown of its value.
     pub(super) fn hide_secret(&self, shown: String) -> String {
         if self.is_secret() {
-            "(hidden)".to_owned()
+            HIDDEN.to_owned()
         } else {
             shown
         }
@@ -134,6 +137,11 @@ pub const CONFIG_FILE_FLAG: &str = "config-file";
 /// The setting of this name.
 pub fn find(name: &str) -> Option<&'static Flag> {
     all().find(|flag| flag.name == name)
+}
+
+/// Whether `name` is a setting whose value must not be shown.
+pub fn is_secret(name: &str) -> bool {
+    find(name).is_some_and(Flag::is_secret)
 }
 
 /// What an older spelling of a flag stands for.

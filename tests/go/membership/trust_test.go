@@ -46,6 +46,18 @@ func TestAJoinNeedsTheToken(t *testing.T) {
 	}
 }
 
+// The token is overwritten in the arguments of the process, which a restart in place must not reuse.
+func TestARestartInPlaceKeepsTheToken(t *testing.T) {
+	w, m := threeMembers(t, token)
+	w.remove(m[1], m[0])
+	w.waits(m[1], "resize")
+	w.resize(m...)
+	w.checkHistory(m...)
+	if !strings.Contains(wholeLog(m[1]), "restarting in place") {
+		t.Error("the removed member has not restarted in place")
+	}
+}
+
 func TestAJoinNeedsACertificateOfTheCA(t *testing.T) {
 	t.Parallel()
 	w, m := newSecureWorld(t, h.NewAuthority(t, "ca").Issue(t, "member"), 3)
