@@ -22,6 +22,12 @@ pub fn printable(text: &str) -> String {
     escape(text, is_unsafe)
 }
 
+/// The content of a file with one line, without the byte order mark and the line endings that editors and shells add.
+pub fn saved_line(content: &str) -> &str {
+    let line = content.strip_prefix('\u{feff}').unwrap_or(content);
+    line.trim_end_matches(['\r', '\n'])
+}
+
 /// Indented JSON. serde_json escapes only the characters below U+0020. The others can occur only inside strings.
 pub fn json(value: &impl serde::Serialize) -> Result<String, String> {
     let json = serde_json::to_string_pretty(value).map_err(|error| error.to_string())?;

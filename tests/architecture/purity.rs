@@ -91,6 +91,7 @@ const CORES: &[&str] = &[
     "actors/members/src/waiting.rs",
     "actors/auth/src/core.rs",
     "actors/auth/src/fair_queue.rs",
+    "actors/auth/src/initial_root/",
     "actors/auth/src/jwt.rs",
     "actors/auth/src/scheduler.rs",
     "actors/auth/src/sign_method.rs",

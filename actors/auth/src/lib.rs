@@ -12,6 +12,7 @@
 //!
 //! `core` decides, and `scheduler` orders the work for the `workers`. `keys` publishes the key that `jwt` signs and
 //! verifies with. `start` is how the actor is started, and `actor` is the shell.
+//! [`initial_root`] decides whether a starting member enables authentication.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods)]
@@ -19,6 +20,7 @@
 mod actor;
 pub mod core;
 mod fair_queue;
+pub mod initial_root;
 mod jwt;
 mod keys;
 mod passwords;
