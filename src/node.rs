@@ -19,6 +19,7 @@ mod clock;
 mod disk_monitor;
 mod embedded;
 mod graph;
+mod initial_root;
 mod membership;
 mod parts;
 mod peering;
@@ -42,6 +43,7 @@ pub(crate) use auth::signing_keys;
 use bootstrap::{Beginning, BootstrapError, BootstrapParts};
 use disk_monitor::{DiskMonitor, Files};
 use graph::{Graph, Unlinked};
+pub(crate) use initial_root::InitialRoot;
 pub(crate) use membership::Membership;
 use parts::RequestParts;
 pub(crate) use parts::{NodeParts, Parts};
@@ -79,7 +81,7 @@ pub enum NodeError {
     /// The log and the store do not fit together.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// The keys for tokens or for peers are of no use.
+    /// The keys for tokens or for peers, or root's first password, are of no use.
     #[error("{0}")]
     Credentials(String),
     /// The system gives no more threads.

@@ -2,6 +2,7 @@
 
 use super::auth::{Authorizer, Guard};
 use super::consensus::Consensus;
+use super::proposal::Proposal;
 use super::services::cluster::Cluster;
 use super::services::lease::{self, Leases};
 use super::services::maintenance::Maintenance;
@@ -323,6 +324,11 @@ impl Context {
     /// Ends a lease of this member's own.
     pub async fn revoke(&self, LeaseId(id): LeaseId) -> Result<(), EtcdError> {
         let request = pb::LeaseRevokeRequest { id };
+        Consensus::of(self).propose(request).await.map(drop)
+    }
+
+    /// Proposes a request in no user's name, and waits until it is applied here.
+    pub(crate) async fn propose_own(&self, request: impl Proposal) -> Result<(), EtcdError> {
         Consensus::of(self).propose(request).await.map(drop)
     }
 

@@ -2,6 +2,7 @@
 
 use super::settings::Settings;
 use super::{AutoMembership, Backup, Config, ConfigError, ReadMode, Usage};
+use std::path::PathBuf;
 
 /// The settings of rusd that no other section of [`Config`] has.
 #[derive(Clone, Debug, PartialEq)]
@@ -25,6 +26,8 @@ pub struct Extensions {
     pub has_console: bool,
     /// `--assume-no-copy`.
     pub(crate) assumes_no_copy: bool,
+    /// `--initial-root-password-file`, if it is set.
+    pub(crate) initial_root_password_file: Option<PathBuf>,
     /// `--readyz-peer-links`.
     pub(crate) readyz_peer_links: bool,
     /// `--auto-membership`, if it is set.
@@ -45,7 +48,9 @@ impl Extensions {
         // A stray comma must not select all keys.
         let prefixes = prefixes.into_iter().filter(|it| !it.is_empty());
         let prefixes = prefixes.map(|it| if it == "*" { String::new() } else { it });
+        let root_file: String = settings.get("initial-root-password-file")?;
         Ok(Self {
+            initial_root_password_file: (!root_file.is_empty()).then(|| root_file.into()),
             compressed_prefixes: prefixes.collect(),
             default_reader_threads: (!settings.is_given("reader-threads")).then_some(readers),
             log_compression: (compression != "auto").then(|| compression == "lz4"),

@@ -219,7 +219,7 @@ pub(crate) struct Waiting {
     pub(crate) opened: Arc<OnceLock<Arc<Context>>>,
     /// Whether `/readyz` has the check `peer_links`.
     pub(crate) for_links: bool,
-    /// Why the start gate or `--auto-membership` makes it wait, if either does.
+    /// Why the start gate, `--auto-membership` or root's first password makes it wait, if one does.
     pub(crate) membership: Option<Arc<dyn Fn() -> Option<String> + Send + Sync>>,
     /// Set if the disk was full after the start. Joining needs an entry in the log.
     pub(crate) full: Arc<OnceLock<Arc<Context>>>,

@@ -47,9 +47,16 @@ impl Node {
         crate::process_metrics::init();
         on_own_thread(|| {
             let parts = Parts::of(config.clone());
-            if parts.auto_membership.is_some() {
-                let text = "--auto-membership needs the listeners of `rusd::server::run`: use that, or remove the flag";
-                return Err(ConfigError::Rule(text.to_owned()).into());
+            let has_root_file = config.extensions().initial_root_password_file.is_some();
+            let unsupported = [
+                ("--auto-membership", parts.auto_membership.is_some()),
+                ("--initial-root-password-file", has_root_file),
+            ];
+            if let Some((flag, _)) = unsupported.iter().find(|(_, is_set)| *is_set) {
+                let text = format!(
+                    "{flag} needs the listeners of `rusd::server::run`: use that, or remove the flag"
+                );
+                return Err(ConfigError::Rule(text).into());
             }
             crate::process::limit_memory(parts.memory_limit_bytes);
             let tls = Endpoints::load(&parts.tls, &parts.listen)

@@ -142,7 +142,7 @@ pub(super) struct RequestParts {
 }
 
 impl Parts {
-    /// Takes a configuration apart. How to log was told before, when the log was set up.
+    /// Takes a configuration apart. The log and `InitialRoot` have read their settings before.
     #[rustfmt::skip]
     pub(crate) fn of(config: Config) -> Self {
         let (request_timeout, local_address) = (config.request_timeout(), config.local_address());
@@ -151,7 +151,7 @@ impl Parts {
         let config::Extensions {
             is_version_given: _, read_mode, usage, memory_limit_bytes, leader_priority, adopts_etcd_data, backup,
             has_console, readyz_peer_links, auto_membership, log_compression, default_reader_threads, assumes_no_copy,
-            compressed_prefixes,
+            compressed_prefixes, initial_root_password_file: _,
         } = config.extensions().clone();
         let Config {
             member, listen, tls, cluster, raft, log, storage, compaction, limits, auth, watch, logging: _, operations,

@@ -2,10 +2,11 @@
 
 use super::ServeError;
 use crate::config::{AuthToken, Config};
-use crate::node::{NodeError, signing_keys};
+use crate::node::{InitialRoot, NodeError, signing_keys};
 use crate::tls::Endpoints;
 
-/// Parses the certificates and keys. It creates no file, and opens no port or data directory.
+/// Parses the certificates, the keys and root's first password.
+/// It creates no file, and opens no port or data directory.
 ///
 /// It fails for a file that would fail a start, and returns a warning for any other invalid file.
 pub fn check_files(config: &Config) -> Result<Vec<String>, ServeError> {
@@ -18,5 +19,7 @@ pub fn check_files(config: &Config) -> Result<Vec<String>, ServeError> {
         .map(|error| format!("{error}. No listener uses that file"))
         .collect();
     warnings.dedup();
+    let root = InitialRoot::load(config).map_err(NodeError::Credentials)?;
+    warnings.extend(root.and_then(|it| it.warning()));
     Ok(warnings)
 }

@@ -23,7 +23,7 @@ use crate::disk::DataDir;
 use crate::http::health::Waiting;
 use crate::http::{Http, Surface};
 use crate::listen::Placement;
-use crate::node::{Membership, Node, Parts, StartGate};
+use crate::node::{InitialRoot, Membership, Node, NodeError, Parts, StartGate};
 use crate::operations::Operations;
 use crate::process::{self, ServiceState, StopSignal};
 use crate::tls::Endpoints;
@@ -51,6 +51,7 @@ pub enum Ended {
 
 /// Serves until a signal comes, or the member is removed from its cluster.
 pub fn run(config: Config) -> Result<Ended, ServeError> {
+    let root = InitialRoot::load(&config).map_err(NodeError::Credentials)?;
     // Signals are listened for all the time, also while the start waits for the disk.
     let signals = runtime("signals", 1)?;
     let mut signal = signals.spawn(process::stop_signal());
@@ -73,6 +74,7 @@ pub fn run(config: Config) -> Result<Ended, ServeError> {
     let serving = serve(
         parts,
         compared,
+        root,
         locked,
         &mut held,
         runtimes.clients(),
@@ -136,6 +138,7 @@ fn caught(signal: Result<io::Result<StopSignal>, JoinError>) -> Result<StopSigna
 async fn serve(
     parts: Parts,
     compared: insight::Compared,
+    root: Option<Arc<InitialRoot>>,
     locked: Held,
     held: &mut Option<DataDir>,
     clients: Placement,
@@ -152,7 +155,7 @@ async fn serve(
     let launch = locked.start(gate.clone(), &connector)?;
     let copy = crate::disk::witness::is_copy(&parts.data_dir).then_some(&*gate);
     let (membership, joined) = (launch.membership(), Arc::new(OnceLock::new()));
-    let waiting = waiting(gate.clone(), membership.clone(), parts.readyz_peer_links);
+    let waiting = waiting(&gate, &root, &membership, parts.readyz_peer_links);
     let http =
         |surface| Http::new(joined.clone(), surface, origins.clone()).with_waiting(waiting.clone());
     // Health and metrics answer while the member still starts: it is not ready until it has joined (O-13).
@@ -188,7 +191,7 @@ async fn serve(
     // Members of a new cluster wait for each other, and may have to be told that nobody comes.
     let ended = tokio::select! {
         ended = end.comes() => ended?,
-        ready = ready(&mut node, membership.as_deref(), copy, when_full) => {
+        ready = ready(&mut node, membership.as_deref(), copy, root, when_full) => {
             ready?;
             server.start_relay(node.peers(), &parts.tls.peer);
             // The order that etcd has: first the member is ready, then its listeners say that they serve.
@@ -203,10 +206,18 @@ async fn serve(
     Ok(ended)
 }
 
-fn waiting(gate: Arc<StartGate>, membership: Option<Arc<Membership>>, for_links: bool) -> Waiting {
+fn waiting(
+    gate: &Arc<StartGate>,
+    root: &Option<Arc<InitialRoot>>,
+    membership: &Option<Arc<Membership>>,
+    for_links: bool,
+) -> Waiting {
+    let (gate, root, membership) = (gate.clone(), root.clone(), membership.clone());
     let reason = move || {
         let at_gate = gate.waiting.borrow().clone();
-        at_gate.or_else(|| membership.as_deref().map(Membership::waiting))
+        at_gate
+            .or_else(|| root.as_deref().and_then(InitialRoot::waiting))
+            .or_else(|| membership.as_deref().map(Membership::waiting))
     };
     Waiting {
         for_links,
@@ -229,6 +240,7 @@ async fn ready(
     node: &mut Node,
     membership: Option<&Membership>,
     copy: Option<&StartGate>,
+    root: Option<Arc<InitialRoot>>,
     meanwhile: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
     let listening = OptionFuture::from(copy.map(StartGate::listen_as_copy));
@@ -237,6 +249,10 @@ async fn ready(
         () = meanwhile.then(|()| std::future::pending()) => {}
     }
     OptionFuture::from(membership.map(Membership::serves)).await;
+    if let Some(root) = root {
+        let settled = root.settle(&node.context()).await;
+        settled.map_err(NodeError::Credentials)?;
+    }
     node.peers().peers.vetting().begin_serving();
     Ok(())
 }

@@ -66,6 +66,7 @@ const TIMERS: &[(&str, usize, &str)] = &[
     ("src/net/connect.rs", 1, "staggers the addresses of one dial"),
     ("src/net/names.rs", 2, "retries a DNS lookup"),
     ("src/node/backup/mod.rs", 1, "a proof waits until the archive has the member's state"),
+    ("src/node/initial_root.rs", 1, "pauses after a failed proposal, before the member serves"),
     ("src/node/membership/mod.rs", 1, "the clock of the membership actor, which runs before the node"),
     ("src/node/membership/volumes.rs", 1, "polls the directories for a volume that is mounted late"),
     ("src/node/start_gate.rs", 2, "the clock of the start gate, and the time for which a copy listens"),

@@ -17,6 +17,7 @@
 //! faults     anything that can go wrong, for as long as wanted
 //! disk       disks that fail, stand still and forget
 //! hostile    whoever reaches the peer port, or is let in, and means ill
+//! initial_root a login from the first start
 //! invisible  a stalled disk and a lost leader, which clients do not notice
 //! leadership when the leader stays, and what a handover keeps
 //! load       clients who remember what they asked and were told
@@ -41,6 +42,7 @@ mod disk;
 mod faults;
 mod forced;
 mod hostile;
+mod initial_root;
 mod invisible;
 mod leadership;
 mod load;

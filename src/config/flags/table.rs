@@ -322,6 +322,9 @@ pub(super) const TABLE: &[Flag] = sections! {
         "assume-no-copy", Bool, "false", Works,
             "State that no copy of this member's data runs. Peers then accept it without a call back or a quorum, as \
              etcd does. If a copy runs, writes can be lost.";
+        "initial-root-password-file", Text, "", Works,
+            "Path to a file with root's password. If the store was never written, create that user and enable \
+             authentication before serving any client. Any other store stays as it is. Set it on all members.";
         "audit-log", Text, "", Works,
             "Path to the audit log, which records the user, operation and keys of each request, but no values. Empty: \
              no audit log.";

@@ -132,6 +132,11 @@ impl Auth {
         Ok(&self.user(user)?.roles)
     }
 
+    /// The hash of a user's password, also while auth is off. None if there is no such user.
+    pub fn stored_hash(&self, user: &str) -> Option<Bytes> {
+        self.user(user).ok().map(|user| user.password.clone())
+    }
+
     /// What a role permits, in the order of the keys.
     pub fn permissions_of(&self, role: &str) -> Result<Vec<authpb::Permission>, EtcdError> {
         let granted = &self.role(role)?.key_permission;
