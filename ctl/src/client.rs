@@ -224,8 +224,25 @@ impl Client {
             .await
     }
 
-    /// An election interrupts a login, so that error is retried.
+    /// A Secret that was made from a file has that file's line ending. `--initial-root-password-file` leaves it out,
+    /// and `enable-auth` keeps it.
     async fn authenticate(
+        &self,
+        to: &Connection,
+        name: &str,
+        password: &str,
+    ) -> Result<pb::AuthenticateResponse> {
+        let line = rusd_proto::text::saved_line(password);
+        match self.send_password(to, name, line).await {
+            Err(error) if line != password && error.contains("authentication failed") => {
+                self.send_password(to, name, password).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// An election interrupts a login, so that error is retried.
+    async fn send_password(
         &self,
         to: &Connection,
         name: &str,

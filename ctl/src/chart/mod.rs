@@ -1,5 +1,6 @@
 //! `rusdctl chart`: what the Helm chart runs in its pods. `docs/dev/chart.md` describes the design.
 
+mod as_root;
 mod jobs;
 mod kubernetes;
 mod maintenance;
@@ -69,6 +70,9 @@ pub fn command() -> Command {
                 .help("The port of the probes"),
             Arg::new("COMMAND").required(true).num_args(1..).last(true).help("The member's command"),
         ]),
+        Command::new("as-root").about("Runs etcdctl or rusdctl as the user root, if this member's pod has the password")
+            .arg(Arg::new("COMMAND").required(true).num_args(1..).trailing_var_arg(true)
+                .help("The program and its arguments")),
         Command::new("read").about("Copies a file to standard output").arg(file.clone()),
         Command::new("write").about("Copies standard input to a new file").arg(file),
     ])
@@ -89,6 +93,7 @@ pub fn run(args: &ArgMatches) -> Result<String> {
         Some(("roll-out", args)) => block_on(until_terminated(roll_out(args))),
         Some(("wait", args)) => block_on(until_terminated(wait(args))),
         Some(("idle", args)) => maintenance::idle(args).map(|()| String::new()),
+        Some(("as-root", args)) => as_root::run(args),
         Some(("read", args)) => {
             maintenance::read(required::<String>(args, "FILE")?).map(|()| String::new())
         }
