@@ -8,7 +8,7 @@
 # kubectl, kube-apiserver, kube-controller-manager and docker-compose. The exit status is 3 if there are no tools.
 # Without -short, the tests also need the git history, helm3 and promtool. The last comes from Debian's package.
 # They build rusd and rusdctl of 1.0.0, unless RUSD_TEST_FIRST_RUSD and RUSD_TEST_FIRST_RUSDCTL name those.
-# The same holds for 1.1.0, with SECOND for FIRST.
+# The same holds for 1.1.0, with SECOND for FIRST, and for 1.3.0, with THIRD.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -42,7 +42,9 @@ if [[ " $* " != *" -short "* ]]; then
     RUSD_TEST_FIRST_RUSDCTL=${RUSD_TEST_FIRST_RUSDCTL:-$(scripts/last-release.sh c6e45ee7 rusdctl)}
     RUSD_TEST_SECOND_RUSD=${RUSD_TEST_SECOND_RUSD:-$(scripts/last-release.sh 5e9ac2b2)}
     RUSD_TEST_SECOND_RUSDCTL=${RUSD_TEST_SECOND_RUSDCTL:-$(scripts/last-release.sh 5e9ac2b2 rusdctl)}
-    export RUSD_TEST_FIRST_RUSD RUSD_TEST_FIRST_RUSDCTL RUSD_TEST_SECOND_RUSD RUSD_TEST_SECOND_RUSDCTL
+    RUSD_TEST_THIRD_RUSD=${RUSD_TEST_THIRD_RUSD:-$(scripts/last-release.sh da81d51c)}
+    RUSD_TEST_THIRD_RUSDCTL=${RUSD_TEST_THIRD_RUSDCTL:-$(scripts/last-release.sh da81d51c rusdctl)}
+    export RUSD_TEST_{FIRST,SECOND,THIRD}_RUSD{,CTL}
 fi
 
 export RUSD_TEST_HELM_TOOLS=${RUSD_TEST_HELM_TOOLS:-$prefix/bin}

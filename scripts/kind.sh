@@ -25,7 +25,7 @@ finish() {
     fi
 }
 deploy() { helm upgrade --install rusd packaging/helm --set image.tag=kind --set replicas="$1" --wait "${@:2}"; }
-etcdctl() { kubectl exec rusd-0 -- etcdctl "$@"; }
+etcdctl() { kubectl exec rusd-0 -- rusdctl chart as-root etcdctl "$@"; }
 check() { # number of members
     kubectl wait statefulset/rusd --for jsonpath='{.status.readyReplicas}'="$1" --timeout 5m
     helm test rusd --logs

@@ -66,9 +66,11 @@ clientTLS:
   issuerRef: {}
 
 auth:
-  # A hook creates the user root and enables authentication. Setting this back to false does not disable it.
-  enabled: false
-  # The Secret with root's password. Empty: NAME-root is generated.
+  # auto: a store that was never written requires a login from its first start. Any other stays as it is. This does
+  # nothing with clientTLS.clientCertAuth or adoptEtcdData. true: a Job also enables authentication on a store with data.
+  # false: a new store is open. No value disables authentication, or changes root's password afterwards.
+  enabled: auto
+  # The Secret with root's password. Empty: NAME-root is generated. Back it up with the data.
   existingSecret: ""
   passwordKey: password
 

@@ -20,6 +20,10 @@
 {{- with .Values.backup.identitySecret }}
   {{- $_ := set $secrets "age" . }}
 {{- end }}
+{{- $hasPassword := and (include "rusd.auth" .) (not (include "rusd.earlyImage" .)) }}
+{{- if $hasPassword }}
+  {{- $_ := set $secrets "initial-root" (include "rusd.rootSecret" .) }}
+{{- end }}
 
 {{- $node := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $selector) }}
 {{- $zone := merge (dict "topologyKey" "topology.kubernetes.io/zone") $node }}
@@ -97,7 +101,11 @@ spec:
           valueFrom:
             secretKeyRef: {name: {{ .Values.peerTLS.existingTokenSecret | default (print $name "-token") | quote }}, key: token}
         {{- end }}
-        {{- if and .Values.adoptEtcdData .Values.auth.enabled }}
+        {{- if $hasPassword }}
+        {{- /* An older image ignores this variable, and would exit at the flag. */}}
+        - {name: RUSD_INITIAL_ROOT_PASSWORD_FILE, value: {{ print "/etc/rusd/initial-root/" .Values.auth.passwordKey | quote }}}
+        {{- end }}
+        {{- if and .Values.adoptEtcdData (eq (include "rusd.auth" .) "true") }}
         - {name: RUSD_COMPARE_USER, value: root}
         - name: RUSD_COMPARE_PASSWORD
           valueFrom:

@@ -117,7 +117,7 @@ containers:
             name: {{ include "rusd.rootSecret" $top | quote }}
             key: {{ $top.Values.auth.passwordKey | quote }}
             {{- /* Without the Secret, the reference below would stay as it is, and become the password. */}}
-            optional: {{ not (and .strict $top.Values.auth.enabled) }}
+            optional: {{ not (and .strict (include "rusd.auth" $top)) }}
       - name: ETCDCTL_USER
         value: root:$(ROOT_PASSWORD)
     resources: {{- toYaml $top.Values.hooks.resources | nindent 6 }}

@@ -65,7 +65,7 @@ Helm replays the stored hooks in a rollback.
 {{- $rules = list
   (dict "apiGroups" (list "apps") "resources" (list "statefulsets") "resourceNames" (list $name) "verbs" (list "get"))
   (dict "apiGroups" (list "") "resources" (list "pods") "resourceNames" (initial $pods) "verbs" (list "get" "delete")) }}
-{{- $args = list "chart" "roll-out" $name (.Values.auth.enabled | ternary "--enable-auth" "") | compact }}
+{{- $args = list "chart" "roll-out" $name (eq (include "rusd.auth" .) "true" | ternary "--enable-auth" "") | compact }}
 {{- /* The timeout applies to each pod, to the resize and to authentication. */}}
 {{- $seconds := mul $timeout (add .Values.replicas 3) }}
 {{- if $current }}

@@ -61,7 +61,7 @@ data: {{- toYaml .data | nindent 2 }}
 {{- $args := list "resize" (toString $replicas) (print "--members=" (include "rusd.members" .)) "--wait=removals" }}
 ---
 {{ include "rusd.job" (merge (dict "name" (print $name "-resize") "args" $args) $job) }}
-{{- if .Values.auth.enabled }}
+{{- if eq (include "rusd.auth" .) "true" }}
 {{- $_ := set $hook "helm.sh/hook" "post-install,post-upgrade,post-rollback" }}
 ---
 {{ include "rusd.job" (merge (dict "name" (print $name "-auth") "args" (list "enable-auth") "strict" true) $job) }}

@@ -53,7 +53,7 @@ func TestLostVolumeAndReinstall(t *testing.T) {
 func TestTurnOnAuthAndClientTLS(t *testing.T) {
 	r := newRelease(t, "secure")
 	before, after := h.Size(1, 3), h.Size(2, 5)
-	r.run(r.deploy(fmt.Sprint("--wait --set extraArgs={--bcrypt-cost=4},replicas=", before)))
+	r.run(r.deploy(fmt.Sprint("--wait --set auth.enabled=false,extraArgs={--bcrypt-cost=4},replicas=", before)))
 	r.check(before)
 	r.run(r.deploy(fmt.Sprint("--wait --set auth.enabled=true,clientTLS.enabled=true,clientTLS.clientCertAuth=true,replicas=", after)))
 	r.logIn()
@@ -90,6 +90,9 @@ func takeOver(r *release, auth bool) {
 	}
 	r.run(script)
 	r.equal("the members", r.check(3), members)
+	if !auth {
+		r.isOpen()
+	}
 	r.run("helm test etcd")
 	r.run(r.deploy("--wait --set replicas=1"))
 	r.check(1)

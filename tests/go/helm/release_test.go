@@ -18,7 +18,7 @@ type release struct {
 	name, namespace, kubeconfig string
 	// helm is the program that the scripts call as helm.
 	helm string
-	// login has the flags of etcdctl once authentication is enabled.
+	// login has the flags of etcdctl for a login that the pods do not mount.
 	login []string
 	// written counts the keys that the cluster has acknowledged.
 	written int
@@ -135,7 +135,8 @@ func (r *release) member(ordinal int) (box sandbox) {
 // etcdctl runs in the pod of a member, as with kubectl exec.
 func (r *release) etcdctl(ordinal int, args ...string) (string, error) {
 	args = append([]string{"etcdctl", "--dial-timeout=20s", "--command-timeout=20s"}, args...)
-	return output(r.member(ordinal).command(append(args, r.login...)...))
+	box := r.member(ordinal)
+	return output(box.command(append(args, r.loginFor(box)...)...))
 }
 
 // query repeats etcdctl until it succeeds, because an election may interrupt it. It does not judge the output.

@@ -14,6 +14,7 @@ import (
 const (
 	firstImage   = " --set image.repository=first,image.tag=1.0.0"
 	secondImage  = " --set image.repository=second,image.tag=1.1.0"
+	thirdImage   = " --set image.repository=third,image.tag=1.3.0"
 	currentImage = " --set image.repository=rusd,image.tag="
 )
 
@@ -27,6 +28,12 @@ func (r *release) firstChart() string {
 func (r *release) secondChart() string {
 	h.Need(buildSecondImage())(r)
 	return r.chartOf("5e9ac2b2")
+}
+
+// thirdChart does the same for 1.3.0.
+func (r *release) thirdChart() string {
+	h.Need(buildThirdImage())(r)
+	return r.chartOf("da81d51c")
 }
 
 func (r *release) chartOf(commit string) string {
@@ -57,7 +64,7 @@ func (r *release) runWithWrites(script string) {
 		for n := 0; ctx.Err() == nil; n++ {
 			key := fmt.Sprint("during", time.Now().UnixNano())
 			if box, ok := running.Load(core(r.namespace, "pods", fmt.Sprint("rusd-", n%3))); ok {
-				if box.(sandbox).command(append([]string{"etcdctl", "put", key, "value"}, r.login...)...).Run() == nil {
+				if box.(sandbox).command(append([]string{"etcdctl", "put", key, "value"}, r.loginFor(box.(sandbox))...)...).Run() == nil {
 					keys = append(keys, key)
 				}
 			}
