@@ -94,3 +94,25 @@ fn flatten(error: NodeError) -> NodeError {
         other => other,
     }
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::panic)]
+mod tests {
+    use super::*;
+    use crate::config::{Action, load};
+
+    #[test]
+    fn an_embedded_member_refuses_an_initial_root_password() {
+        let flags = ["--initial-root-password-file=file".into()];
+        let Action::Serve(config, _) = load(flags.into_iter(), std::iter::empty()).unwrap() else {
+            panic!("no configuration");
+        };
+        let directory = tempfile::tempdir().unwrap();
+        let data_dir = DataDir::open(directory.path(), None).unwrap();
+        let error = Node::start(&config, &data_dir).err().unwrap().to_string();
+        assert!(
+            error.contains("--initial-root-password-file needs the listeners"),
+            "{error}"
+        );
+    }
+}

@@ -34,3 +34,21 @@ func TestEnableAuthCanBeRepeated(t *testing.T) {
 		})
 	}
 }
+
+// A Secret that was made from a file has that file's line ending, and root's password may have it or not.
+func TestLoginWithALineEnding(t *testing.T) {
+	t.Parallel()
+	for name, stored := range map[string]string{"without": "secret", "with": "secret\r\n"} {
+		t.Run(name, func(t *testing.T) {
+			m := startGoverned(t, h.Options{Bin: h.SubjectBin()}).Members[0]
+			enable := func(password string) error {
+				_, err := execute(h.RusdctlBin(), "enable-auth", "--endpoints="+m.ClientURL, "--dial-timeout=1m",
+					"--command-timeout=1m", "--user=root:"+password)
+				return err
+			}
+			h.Check(t, enable(stored))
+			h.Check(t, enable("secret\r\n"))
+			h.Check(t, lacks(enable("other\r\n"), "current password"))
+		})
+	}
+}
