@@ -34,7 +34,6 @@ use crate::api::stalls::Stalls;
 use crate::api::{Api, Context, context};
 use crate::config::RaftLog;
 use crate::disk::{self, DataDir, Disk, DiskError, PromiseMarker, Unstarted};
-use crate::peer::credential::Credential;
 use crate::peer::{self, PeerServer};
 use crate::rpc::Grpc;
 use crate::tls::Connector;
@@ -174,15 +173,7 @@ impl Node {
             backup,
         } = parts;
         let auth = auth::AuthParts::load(auth).map_err(NodeError::Credentials)?;
-        // No start has begun while the state is fetched, and nobody asks which it is.
-        let introduce = |own, key| {
-            peering::introduction(
-                &peers,
-                &requests,
-                (own, Default::default(), key),
-                &connector,
-            )
-        };
+        let introduce = |own| peering::introduction(&peers, &requests, own, &connector);
         let segment_bytes = log.segment_bytes;
         let (mut disk, listed, previous) =
             open_disk(log, bootstrap, disk, data_dir, &connector, introduce).await?;
@@ -190,13 +181,10 @@ impl Node {
         (actors.vetting.incarnation, actors.vetting.previous) = (disk.incarnation, previous);
         let (identity, engines) = (disk.identity, disk.setup.engines.clone());
         let files = Files::hold(data_dir, &disk.log, &engines, segment_bytes)?;
-        let (key, has_grown) = (credential(identity, &disk.private_key)?, disk.has_grown);
-        let own = (identity, disk.incarnation, key.clone());
-        let start = (
-            peering::introduction(&peers, &requests, own, &connector),
-            previous,
-        );
-        let intent = disk.machine.intent_view();
+        let own = (identity, disk.incarnation, disk.private_key);
+        let own = peering::introduction(&peers, &requests, own, &connector)?;
+        let (intent, has_grown) = (disk.machine.intent_view(), disk.has_grown);
+        let (key, start) = (own.credential.clone(), (own, previous));
         crate::process_metrics::show(facts, identity.member);
         let (threads, clock) = (Threads::start()?, Clock::start());
         let participation = supervision::participation(&disk, &requests, clock);
@@ -330,7 +318,7 @@ async fn open_disk(
     mut settings: disk::Settings,
     data_dir: &DataDir,
     connector: &Connector,
-    introduce: impl FnOnce(Identity, Arc<Credential>) -> peer::Identity,
+    introduce: impl FnOnce(peering::Own) -> Result<peer::Identity, NodeError>,
 ) -> Result<(Disk, Vec<MemberJson>, Option<rusd_proto::Incarnation>), NodeError> {
     let mut log = disk::open_log(config.clone(), settings.log_compression, data_dir)?;
     // As in etcd, the flag does nothing without data.
@@ -363,9 +351,11 @@ async fn open_disk(
                 adopted.unwrap_or_else(|error| rusd_messages::fatal("writing the log", &error))
             };
             // A log of release 1.3.0 has no key yet. Peers find a temporary one at this member's URL.
-            let key = credential(identity, &log.private_key().unwrap_or_else(rand::random))?;
-            bootstrap.gate.port.show_key(key.clone());
-            peer::snapshot::rescue_for(&introduce(identity, key), &damaged, &adopt).await?;
+            let key = log.private_key().unwrap_or_else(rand::random);
+            // No start has begun while the state is fetched, and nobody asks which it is.
+            let own = introduce((identity, Default::default(), key))?;
+            bootstrap.gate.port.show_key(own.credential.clone());
+            peer::snapshot::rescue_for(&own, &damaged, &adopt).await?;
             Unstarted::open(settings.clone(), data_dir, log, identity)?
         }
         opened => opened?,
@@ -381,11 +371,6 @@ async fn open_disk(
         passed.await.map_err(BootstrapError::from)?;
     }
     Ok((opened.begin(data_dir)?, listed, previous))
-}
-
-fn credential(own: Identity, private_key: &[u8; 32]) -> Result<Arc<Credential>, NodeError> {
-    let credential = Credential::new(own.cluster, own.member, private_key);
-    credential.map(Arc::new).map_err(NodeError::Credentials)
 }
 
 /// The read makes sure that the applied index covers this start, also if that came in a snapshot.

@@ -103,10 +103,11 @@ test_upgrade_from() {
     cargo test --workspace --locked --test cluster -- --include-ignored a_rolling_upgrade_continues_the_timeline
 }
 
-# Usage: test_upgrade_from_last_release BINARY. It adds the keys of peers, automatic membership and a downgrade.
+# Usage: test_upgrade_from_last_release BINARY. It adds the keys of peers, a sign-out, automatic membership and a downgrade.
 test_upgrade_from_last_release() {
     test_upgrade_from "$1"
     cargo test --workspace --locked --test cluster -- --include-ignored a_name_is_open_only_while
+    go -C tests/go test ./differential -short -vet=off -count=1 -run TestASignOutEndsOneToken/the_last_release
     go -C tests/go test ./membership -short -vet=off -count=1 -run BesideTheLastRelease
 }
 

@@ -93,10 +93,11 @@ fn set_up(layout: &Layout, mark: &[u8]) -> Result<(), DataDirError> {
 /// Removes all that a restore has made. Others may have added files since it began. The mark of `rusdutl` stays.
 fn undo(member: &Path, dir: &DataDir, mark: &[u8]) -> Result<(), OfflineError> {
     own_files::clear(&dir.log, Place::Log)?;
-    Ok(match mark.starts_with(UNATTENDED) {
+    match mark.starts_with(UNATTENDED) {
         true => own_files::delete(member, Place::Member)?,
         false => restore_mark::reset(member)?,
-    })
+    }
+    Ok(())
 }
 
 impl Restoring {

@@ -1,5 +1,6 @@
 //! The connections to other members, as parts of the node: what they need of the graph, and what they give to it.
 
+use super::NodeError;
 use super::graph::Graph;
 use super::parts::{PeerParts, RequestParts};
 use super::supervision::PeerEnds;
@@ -46,25 +47,29 @@ pub fn dial_timeout(requests: &RequestParts) -> Duration {
     DIAL_TIMEOUT + requests.limits.election_timeout
 }
 
+/// The member, its start and its private key.
+pub type Own = (Identity, Incarnation, [u8; 32]);
+
 /// What this member says of itself to others.
 pub fn introduction(
     parts: &PeerParts,
     requests: &RequestParts,
-    (identity, incarnation, credential): (Identity, Incarnation, Arc<Credential>),
+    (identity, incarnation, key): Own,
     connector: &Connector,
-) -> peer::Identity {
-    peer::Identity {
+) -> Result<peer::Identity, NodeError> {
+    let credential = Credential::new(identity.cluster, identity.member, &key);
+    Ok(peer::Identity {
         cluster: identity.cluster,
         member: identity.member,
         incarnation,
-        credential,
+        credential: Arc::new(credential.map_err(NodeError::Credentials)?),
         version: requests.version.to_string(),
         peer_urls: parts.urls.join(","),
         takes_etcd: parts.takes_etcd,
         connector: connector.clone(),
         visitor: parts.visitor.clone(),
         learners_max: requests.learners_max,
-    }
+    })
 }
 
 impl Peering {

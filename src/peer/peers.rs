@@ -268,7 +268,7 @@ impl Peers {
     }
 
     /// The peer that a caller names. One that the applied state lacks is connected if another member lists it, or else
-    /// at the URLs that this member's own key has `introduced`. A joining member needs that to reach its leader (PP-27).
+    /// at the URLs that this member's key has `introduced`. A joining member needs that to reach its leader (PP-27).
     pub(super) fn meet(
         &self,
         id: MemberId,

@@ -1,7 +1,7 @@
 //! The handshake of a tunnel, through which a member relays the calls of one client connection.
 //!
-//! Any caller can use the name of a peer without a key. So the request carries only a random nonce. The healthy member dials
-//! the sender's recorded peer URL, and exchanges the nonce there for the client's identity.
+//! Any caller can use the name of a peer without a key. So the request carries only a random nonce. The healthy
+//! member dials the sender's recorded peer URL, and exchanges the nonce there for the client's identity.
 
 use super::dial;
 use super::handshake::{self, Refusal, refusal};

@@ -120,6 +120,7 @@ const SHELLS: &[&str] = &[
     "actors/raft/src/log/inherited.rs",
     "actors/raft/src/log/import.rs",
     "actors/raft/src/log/lineage.rs",
+    "actors/raft/src/log/private_key.rs",
     "actors/raft/src/log/mod.rs",
     "actors/raft/src/log/read_only.rs",
     "actors/raft/src/log/reader.rs",

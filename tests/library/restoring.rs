@@ -108,7 +108,7 @@ fn data_that_was_copied_into_a_marked_directory_stays() {
         assert!(data.join("member/snap/db/CURRENT").exists());
     };
     assert_stays("");
-    let mut log = Log::open(LogConfig::new(&data.join("member/wal"))).unwrap();
+    let mut log = Log::open(LogConfig::new(data.join("member/wal"))).unwrap();
     log.begin_incarnation(7).unwrap();
     drop(log);
     assert_stays("rusdutl\n");

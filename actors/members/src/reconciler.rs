@@ -70,7 +70,7 @@ pub struct Reconciler {
     /// A publication of this incarnation has been applied.
     acknowledged: bool,
     joined: bool,
-    /// Others may lack this member's incarnation or its pin: a snapshot of etcd has neither, and release 1.3.0 drops pins.
+    /// Others may lack this member's incarnation or its pin: a snapshot of etcd has neither, and 1.3.0 drops pins.
     repeats: bool,
     /// Whether the state has another pin than this member would publish now.
     has_outdated_pin: bool,

@@ -1,5 +1,5 @@
-//! The pure core that decides whether a caller of the peer port may use a member's name. `docs/dev/peer-keys.md` has the
-//! design. Whether the process is a copy is decided afterwards, by [vetting](crate::vetting).
+//! The pure core that decides whether a caller of the peer port may use a member's name. `docs/dev/peer-keys.md`
+//! has the design. Whether the process is a copy is decided afterwards, by [vetting](crate::vetting).
 
 use crate::{MemberId, Published};
 use rusd_proto::etcdserverpb::Member;

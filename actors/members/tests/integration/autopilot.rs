@@ -362,4 +362,6 @@ impl goldenscript::Runner for Runner {
     }
 }
 
-rusd_kit::run_dir!("tests/autopilot", Runner::default(), [archive bootstrap copies doubted_callers replacement resize unusable_data]);
+rusd_kit::run_dir!("tests/autopilot", Runner::default(), [
+    archive bootstrap copies doubted_callers replacement resize unusable_data
+]);

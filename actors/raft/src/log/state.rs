@@ -9,10 +9,10 @@
 //! | `incarnation` | number u64, mark u64 of the newest start |
 //! | `lost` | why the member may not start, as text: `removed by ID`, `forcing`, or the proof of a loss or a fork |
 //! | `former` | optional text, a line `ID URL` for each peer URL of a member that was forced out |
-//! | `former-keys` | optional: for each member that was forced out and had a pin, its id u64 and its public key of 32 bytes |
+//! | `former-keys` | optional: id u64 and public key of 32 bytes, for each of those members that had a pin |
 //! | `key` | optional: the 32 bytes of the member's private Ed25519 key |
 //! | `inherited` | optional text: the apply mode at the start of the log, then the etcd version to report, if any |
-//! | `lineage` | optional protobuf: the last terms and admissions, as `rusd_messages::lineage::Lineage` |
+//! | `lineage` | optional protobuf: the last terms and admissions, and a restore's fingerprint, as `lineage::Lineage` |
 //! | `#` | secret of the log u64, serial number of the record u64 |
 //!
 //! All are written in the same record as the entries they belong with; every record has `vote` and `#`.
