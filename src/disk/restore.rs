@@ -105,7 +105,11 @@ impl Restoring {
     /// Returns the file that does so, if there is one.
     pub fn mark(path: &Path, log_dir: Option<&Path>) -> Result<Option<PathBuf>, OfflineError> {
         let layout = Layout::new(path, log_dir);
-        Ok(restore_mark::set(&layout)?.then(|| layout.member.join(UNFINISHED)))
+        let is_marked = restore_mark::set(&layout)?;
+        if is_marked {
+            let _harmless_if_it_stays = restore_mark::remove_lock(&layout);
+        }
+        Ok(is_marked.then(|| layout.member.join(UNFINISHED)))
     }
 
     /// Whether no member has ever had data in the directory. Removes what a failed start or an interrupted

@@ -6,7 +6,7 @@
 //!   absent              it has finished
 //! ```
 
-use super::data_dir::{io_error, lock, make_dir};
+use super::data_dir::{in_use, io_error, lock, make_dir};
 use super::held_lock::HeldLock;
 use super::layout::{LOCK_FILE, Layout, UNFINISHED, has_log, is_file, names};
 use super::migration::sync;
@@ -16,6 +16,7 @@ use super::{DataDir, DataDirError, OfflineError, log, membership, own_files};
 use rusd_raft::Log;
 use rusd_storage::engine::replace_file;
 use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 const BEGUN: &[u8] = b"rusdutl\n";
@@ -68,6 +69,16 @@ pub(super) fn set(layout: &Layout) -> Result<bool, DataDirError> {
     Ok(true)
 }
 
+/// Deletes the lock file of a marked directory that has no other file, unless a process holds it.
+pub(super) fn remove_lock(layout: &Layout) -> Result<(), DataDirError> {
+    let Layout { root, member, .. } = layout;
+    let _held = lock(member, root)?;
+    match names(member)?.iter().all(|it| is_kept(it)) {
+        true => own_files::delete_entry(member, Place::Member, LOCK_FILE),
+        false => Ok(()),
+    }
+}
+
 /// Locks the directory for a restore, and removes what an earlier attempt has left. The mark stays throughout.
 pub(super) fn take(layout: &Layout) -> Result<HeldLock, OfflineError> {
     let Layout { root, member, .. } = layout;
@@ -76,6 +87,10 @@ pub(super) fn take(layout: &Layout) -> Result<HeldLock, OfflineError> {
         return Err(not_empty());
     }
     let lock = lock(member, root)?;
+    // A restore that has just failed may have deleted the file, and a third one could then lock a new one.
+    if lock.metadata().map_err(OfflineError::at(member))?.nlink() == 0 {
+        return Err(in_use(&lock, root).into());
+    }
     // This fails if another restore has finished meanwhile.
     let path = member.join(UNFINISHED);
     let text = fs::read(&path).map_err(OfflineError::at(&path))?;

@@ -85,7 +85,7 @@ func TestTheWALOfAnotherClusterIsNeitherAdoptedNorImported(t *testing.T) {
 		const reason = "its backend does not list that member"
 		contains(t, refusal(t, rusd, dir, adopt, "--wal-dir="+other+"/wal"), reason)
 		contains(t, fails(t, h.RusdutlBin(), "snapshot", "restore", dir+"/data", "--source-wal-dir", other+"/wal", "--data-dir", target), reason)
-		equal(t, "files of the refused import", strings.Join(h.Need(fs.Glob(os.DirFS(target), "*/*"))(t), " "), "member/LOCK member/RESTORING")
+		equal(t, "files of the refused import", strings.Join(h.Need(fs.Glob(os.DirFS(target), "*/*"))(t), " "), "member/RESTORING")
 		equal(t, "the other WAL", tree(t, other), before)
 		equal(t, "state", start(t, rusd, dir, adopt, "--wal-dir="+own+"/wal").state(t), want)
 	})

@@ -46,7 +46,7 @@ func TestDamagedSnapshotsAreRefusedAndLeaveOnlyAMark(t *testing.T) {
 	} {
 		h.Check(t, os.WriteFile(file, c.bytes, 0o600))
 		refused(t, c.reason, "snapshot", "restore", file, "--data-dir", dir, "--skip-hash-check="+c.skipped)
-		equal(t, "files left", strings.Join(h.Need(fs.Glob(os.DirFS(dir), "*/*"))(t), " "), "member/LOCK member/RESTORING")
+		equal(t, "files left", strings.Join(h.Need(fs.Glob(os.DirFS(dir), "*/*"))(t), " "), "member/RESTORING")
 	}
 	refused(t, "does not match", "snapshot", "status", file)
 	h.Check(t, os.WriteFile(file, image, 0o600))
