@@ -16,18 +16,23 @@ use thiserror::Error;
 
 /// The longest description of a member that is read: that of one with a hundred URLs.
 const MEMBER_BYTES_MAX: usize = 16 << 10;
+/// Stands for the start of a key in an error. The token is a secret.
+const SHOWN_ROOT: &str = "/_etcd/registry/<--discovery-token>";
 
 /// Why this member is not in the cluster, or nobody is.
 #[derive(Debug, PartialEq, Eq, Error)]
 pub enum RegistryError {
     /// Nobody has said how large the cluster is to be.
-    #[error("discovery: size key not found: write the number of members to {0}")]
-    NoSize(String),
+    #[error(
+        "discovery: size key not found: write the number of members to {SHOWN_ROOT}/_config/size"
+    )]
+    NoSize,
     /// What is said is no such number.
     #[error(
-        "discovery: size key is bad: {0} must hold the number of members, from 1 to {MEMBERS_MAX}"
+        "discovery: size key is bad: {SHOWN_ROOT}/_config/size must hold the number of members, from 1 to \
+         {MEMBERS_MAX}"
     )]
-    BadSize(String),
+    BadSize,
     /// Others were first.
     #[error(
         "discovery: cluster is full: {0} others have registered; use a new --discovery-token for a new cluster, or \
@@ -35,10 +40,10 @@ pub enum RegistryError {
     )]
     Full(usize),
     /// A member is described by something else than its name and URLs.
-    #[error("discovery: invalid peer URL: {key}: {reason}")]
+    #[error("discovery: invalid peer URL: {SHOWN_ROOT}/members{suffix}: {reason}")]
     BadMember {
-        /// Where it is described.
-        key: String,
+        /// The end of its key, after the prefix of all members.
+        suffix: String,
         /// What is wrong.
         reason: String,
     },
@@ -76,12 +81,12 @@ impl Registry {
 
     /// How many members the cluster is to have.
     pub fn size(&self, found: Option<&KeyValue>) -> Result<usize, RegistryError> {
-        let found = found.ok_or_else(|| RegistryError::NoSize(self.size_key.clone()))?;
+        let found = found.ok_or(RegistryError::NoSize)?;
         let size = std::str::from_utf8(&found.value)
             .ok()
             .and_then(|text| text.parse().ok())
             .filter(|size| (1..=MEMBERS_MAX).contains(size));
-        size.ok_or_else(|| RegistryError::BadSize(self.size_key.clone()))
+        size.ok_or(RegistryError::BadSize)
     }
 
     /// The cluster, if as many members are there as it is to have. Fails as soon as this one cannot be among them.
@@ -101,7 +106,7 @@ impl Registry {
         }
         let (mut names, mut all) = (HashSet::new(), Vec::new());
         for member in members {
-            let (name, text) = read(member)?;
+            let (name, text) = read(member, &self.members_prefix)?;
             if !names.insert(name.clone()) {
                 return Err(RegistryError::SameName(name));
             }
@@ -109,14 +114,14 @@ impl Registry {
         }
         let all = InitialCluster::parse(&all.join(","));
         all.map(Some).map_err(|reason| RegistryError::BadMember {
-            key: self.members_prefix.clone(),
+            suffix: String::new(),
             reason,
         })
     }
 }
 
 /// The name of a member, and how it describes itself.
-fn read(member: &KeyValue) -> Result<(String, String), RegistryError> {
+fn read(member: &KeyValue, prefix: &str) -> Result<(String, String), RegistryError> {
     let text = match member.value.len() {
         ..=MEMBER_BYTES_MAX => std::str::from_utf8(&member.value).map_err(|e| e.to_string()),
         bytes => Err(format!("{bytes} bytes are too many")),
@@ -129,8 +134,9 @@ fn read(member: &KeyValue) -> Result<(String, String), RegistryError> {
             _ => Err("it must name one member".to_owned()),
         }
     });
+    let suffix = member.key.strip_prefix(prefix.as_bytes());
     read.map_err(|reason| RegistryError::BadMember {
-        key: String::from_utf8_lossy(&member.key).into_owned(),
+        suffix: String::from_utf8_lossy(suffix.unwrap_or_default()).into_owned(),
         reason,
     })
 }
@@ -195,10 +201,9 @@ mod tests {
             &long,
         ] {
             let error = cluster(2, &[own, bad]);
-            assert!(
-                error.starts_with("discovery: invalid peer URL: /_etcd/registry/t/members/b2: "),
-                "{error}"
-            );
+            let start =
+                "discovery: invalid peer URL: /_etcd/registry/<--discovery-token>/members/b2: ";
+            assert!(error.starts_with(start), "{error}");
         }
     }
 
@@ -213,14 +218,17 @@ mod tests {
         };
         assert_eq!(size("3"), Ok(3));
         for bad in ["", "0", "-1", "three", "3 ", "101", "99999999999999999999"] {
-            assert!(
-                matches!(size(bad), Err(RegistryError::BadSize(_))),
+            assert_eq!(
+                size(bad).unwrap_err().to_string(),
+                "discovery: size key is bad: /_etcd/registry/<--discovery-token>/_config/size must hold the number \
+                 of members, from 1 to 100",
                 "{bad:?}"
             );
         }
         assert_eq!(
             registry.size(None).unwrap_err().to_string(),
-            "discovery: size key not found: write the number of members to /_etcd/registry/t/_config/size"
+            "discovery: size key not found: write the number of members to \
+             /_etcd/registry/<--discovery-token>/_config/size"
         );
     }
 }
