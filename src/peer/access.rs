@@ -39,6 +39,18 @@ pub(super) fn stream_of(path: &str) -> Result<(Kind, MemberId), Refusal> {
     Ok((kind, handshake::parse_id(from).ok_or(handshake::BAD_FROM)?))
 }
 
+/// Whether the caller of a long request may still use its name. An open name can close during the request.
+pub(super) fn is_still_admitted(
+    sender: &Arc<Remote>,
+    headers: &HeaderMap,
+) -> impl Fn() -> bool + Send + use<> {
+    let signer = sender.signer(headers);
+    let has_key = !sender.is_open() && sender.admits(signer);
+    // A strong reference would keep the lease link of a removed member open.
+    let sender = Arc::downgrade(sender);
+    move || has_key || sender.upgrade().is_some_and(|it| it.admits(signer))
+}
+
 impl PeerServer {
     /// The member that has sent a request, if that is evident without a call back.
     pub(super) fn evident_sender(&self, headers: &HeaderMap) -> Option<MemberId> {

@@ -1,6 +1,6 @@
 //! The peer port: what other members ask of this one.
 
-use super::access::stream_of;
+use super::access::{is_still_admitted, stream_of};
 use super::handshake::{self, Identity, Refusal, UNPROCESSED, refusal};
 use super::peers::Peers;
 use super::remote::Remote;
@@ -14,17 +14,18 @@ use super::{
 };
 use crate::api::Api;
 use bytes::Bytes;
-use futures_util::TryStreamExt;
+use futures_util::{StreamExt, TryStreamExt};
 use http::header::{ALLOW, CONNECTION};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body::Body;
-use http_body_util::{BodyExt, Limited};
+use http_body_util::{BodyExt, BodyStream, Limited, StreamBody};
 use prost::Message as _;
 use rusd_messages::consistency::{Collect, Subject};
 use rusd_messages::raft::Step;
 use rusd_messages::{Delivery, MemberId, Port, Seldom};
 use rusd_proto::raftpb::{Message, MessageType};
 use std::error::Error;
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -197,7 +198,7 @@ impl PeerServer {
     async fn extension(
         &self,
         route: Extension<'_>,
-        sender: &Remote,
+        sender: &Arc<Remote>,
         request: Request<impl RequestBody>,
         arrival: Arrival<'_>,
     ) -> Answer {
@@ -227,6 +228,7 @@ impl PeerServer {
             LeaseLink => Ok(lease_batches::serve(
                 self.api.clone(),
                 sender,
+                is_still_admitted(sender, request.headers()),
                 request.into_body(),
             )),
             Extension::Tunnel => match arrival.tunnels {
@@ -237,7 +239,7 @@ impl PeerServer {
     }
 
     /// A stream that the other member reads for as long as it likes.
-    async fn stream(&self, path: &str, sender: &Remote, headers: &HeaderMap) -> Answer {
+    async fn stream(&self, path: &str, sender: &Arc<Remote>, headers: &HeaderMap) -> Answer {
         let (kind, from) = stream_of(path)?;
         // A caller that means this member's successor can still prove that this member's data is stale.
         let admitted = sender.admit(headers).await;
@@ -254,7 +256,9 @@ impl PeerServer {
         let mut agreed = HeaderMap::new();
         let compressor = self.peers.compressed.accept(headers, &mut agreed);
         let body = Outgoing::new(Encoder::new(kind, compressor), from, reader);
-        let mut response = Response::new(body.boxed_unsync());
+        let is_admitted = is_still_admitted(sender, headers);
+        let frames = BodyStream::new(body).take_while(move |_| ready(is_admitted()));
+        let mut response = Response::new(StreamBody::new(frames).boxed_unsync());
         *response.headers_mut() = agreed;
         // With the stream the connection ends: nobody asks anything else on it.
         let headers = response.headers_mut();

@@ -13,9 +13,11 @@ use rusd::peer::credential::Credential;
 use rusd_messages::{ClusterId, MemberId};
 use rusd_proto::Incarnation;
 use rusd_raft::Log;
-use std::io::ErrorKind;
-use std::net::TcpListener;
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
+use std::time::Instant;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const LAX: &str = "--strict-reconfig-check=false";
 const UNSIGNED: &str = "not signed with a member's key";
@@ -85,6 +87,26 @@ impl Port {
 
     fn ask(self, request: &str, headers: &Headers) -> String {
         ask(self.number, request, headers, b"")
+    }
+
+    /// Begins a long request without a key, and reads the head of its response.
+    fn hold(self, request: &str, name: u64) -> BufReader<TcpStream> {
+        let mut socket = TcpStream::connect(("127.0.0.1", self.number)).unwrap();
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        let mut head = format!("{request} HTTP/1.1\r\nhost: x\r\n");
+        if request.starts_with("POST") {
+            head.push_str("transfer-encoding: chunked\r\n");
+        }
+        for (name, value) in self.headers(name) {
+            head.push_str(&format!("{name}: {value}\r\n"));
+        }
+        write!(socket, "{head}\r\n").unwrap();
+        let (mut reader, mut head) = (BufReader::new(socket), String::new());
+        while !head.ends_with("\r\n\r\n") {
+            assert_ne!(reader.read_line(&mut head).unwrap(), 0, "{head}");
+        }
+        assert!(has_status(&head, 200), "{request}: {head}");
+        reader
     }
 
     /// Whether a caller without a key gets the state in a member's name.
@@ -174,6 +196,44 @@ async fn no_caller_takes_the_name_of_a_running_a_stopped_or_an_unstarted_member(
             has_status(&response, 200) && !response.contains("x-rusd-proof"),
             "{response}"
         );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_long_requests_in_an_open_name_end_when_it_closes() {
+    let mut cluster = Cluster::start(3);
+    let (port, peer) = (Port::of(&cluster, 0).await, Port::of(&cluster, 2).await);
+    cluster.stop(2);
+    // The name is open while this responds like an etcd that has yet to learn of its caller.
+    let listener = tokio::net::TcpListener::bind(("127.0.0.1", peer.number));
+    let listener = listener.await.unwrap();
+    let response = format!(
+        "HTTP/1.1 404 Not Found\r\nx-etcd-cluster-id: {:x}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n",
+        port.cluster
+    );
+    let etcd = tokio::spawn(async move {
+        loop {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            let _may_be_reset = socket.read(&mut [0; 8192]).await;
+            let _may_be_reset = socket.write_all(response.as_bytes()).await;
+        }
+    });
+    assert!(reaches(true, PATIENCE, || port.is_open(peer.member)).await);
+    let request = format!("GET /raft/stream/message/{:x}", peer.member);
+    let mut stream = port.hold(&request, peer.member);
+    let mut link = port.hold("POST /rusd/leases", peer.member);
+
+    etcd.abort();
+    assert!(reaches(true, PATIENCE, || !port.is_open(peer.member)).await);
+    // A ping gets the end of the body. A link that was silent for 10 s has ended already.
+    let ping = [&b"19\r\n"[..], &[0; 25], b"\r\n"].concat();
+    let _may_have_ended = link.get_mut().write_all(&ping);
+    let mut chunk_size = String::new();
+    link.read_line(&mut chunk_size).unwrap();
+    assert_eq!(chunk_size, "0\r\n");
+    let began = Instant::now();
+    while stream.read(&mut [0; 8192]).unwrap() > 0 {
+        assert!(began.elapsed() < PATIENCE, "the stream is still open");
     }
 }
 

@@ -28,8 +28,13 @@ const BATCH_MAX: usize = 256;
 /// The leader closes a link without queries or pings.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// Answers the queries of a follower. At its bound, it stops reading them.
-pub(super) fn serve(api: Arc<Api>, remote: &Remote, body: impl RequestBody) -> Response<PeerBody> {
+/// Answers the queries of a follower. At its bound, it stops reading them. It takes none after `is_admitted` fails.
+pub(super) fn serve(
+    api: Arc<Api>,
+    remote: &Remote,
+    is_admitted: impl Fn() -> bool + Send + 'static,
+    body: impl RequestBody,
+) -> Response<PeerBody> {
     // The member's next link ends this one, and so does its removal.
     let (end, ended) = tokio::sync::oneshot::channel();
     *remote
@@ -37,6 +42,7 @@ pub(super) fn serve(api: Arc<Api>, remote: &Remote, body: impl RequestBody) -> R
         .lock()
         .unwrap_or_else(PoisonError::into_inner) = Some(end);
     let frames = wire::read(body, SILENCE_MAX, Query::decode)
+        .take_while(move |_| std::future::ready(is_admitted()))
         .map(move |(tag, query)| answer(api.clone(), tag, query))
         .buffer_unordered(MemoryBudget::of_process().clients.renewals)
         .ready_chunks(BATCH_MAX)
