@@ -97,8 +97,13 @@ pub(super) async fn find(
     }
 }
 
-/// The URLs that the records name: at least one.
-async fn targets(records: &SrvRecords) -> Result<Vec<EtcdUrl>, SrvError> {
+/// The URLs that the records name now. Empty if the lookup fails.
+pub(crate) async fn current_urls(records: &SrvRecords) -> Vec<EtcdUrl> {
+    lookup(records).await.unwrap_or_default().0
+}
+
+/// The URLs that the records name, and the errors of the queries that have failed.
+async fn lookup(records: &SrvRecords) -> Result<(Vec<EtcdUrl>, String), SrvError> {
     let suffix = match records.service_name.as_str() {
         "" => String::new(),
         name => format!("-{name}"),
@@ -122,7 +127,12 @@ async fn targets(records: &SrvRecords) -> Result<Vec<EtcdUrl>, SrvError> {
             )),
         }
     }
-    let failures = failures.join("; ");
+    Ok((urls, failures.join("; ")))
+}
+
+/// The URLs that the records name: at least one.
+async fn targets(records: &SrvRecords) -> Result<Vec<EtcdUrl>, SrvError> {
+    let (urls, failures) = lookup(records).await?;
     if urls.is_empty() {
         return Err(SrvError::NoRecords(failures));
     }

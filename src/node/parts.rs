@@ -71,6 +71,8 @@ pub(super) struct PeerParts {
     pub(super) urls: Vec<String>,
     /// The other members' URLs in `--initial-cluster`.
     pub(super) initial_urls: Vec<config::EtcdUrl>,
+    /// `--discovery-srv`.
+    pub(super) srv_records: Option<config::SrvRecords>,
     /// Whether members of etcd are taken for members.
     pub(super) takes_etcd: bool,
     /// As whom it comes to their client ports.
@@ -312,6 +314,10 @@ fn peer_parts(
             .flat_map(|it| it.1)
             .cloned()
             .collect(),
+        srv_records: match &cluster.discovery {
+            Some(config::Discovery::Srv(records)) => Some(records.clone()),
+            _ => None,
+        },
         takes_etcd: gates.enabled(Gate::MixedCluster),
         visitor: Visitor {
             security: tls.client.clone(),

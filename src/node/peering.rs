@@ -85,6 +85,7 @@ impl Peering {
         let PeerParts {
             urls: _,
             initial_urls,
+            srv_records,
             takes_etcd: _,
             visitor: _,
             compares_at_start,
@@ -111,7 +112,7 @@ impl Peering {
             &token,
             previous,
         );
-        let listing = Listing::new(initial_urls, listed);
+        let listing = Listing::new(initial_urls, srv_records, listed);
         let peers = supervised_peers(shared, vetting, listing, compressed_prefixes, graph, ends);
         let store: Arc<Path> = data_dir.store.as_path().into();
         peers

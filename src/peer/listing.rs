@@ -3,7 +3,8 @@
 use super::position::Position;
 use super::shared::Shared;
 use super::{credential, dial, join};
-use crate::config::EtcdUrl;
+use crate::config::{EtcdUrl, SrvRecords};
+use crate::discovery;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::Method;
@@ -39,13 +40,19 @@ struct State {
 pub(crate) struct Listing {
     /// The other members' URLs in `--initial-cluster`.
     initial: Vec<EtcdUrl>,
+    /// `--discovery-srv`, which replaces that flag.
+    records: Option<SrvRecords>,
     state: Mutex<State>,
     warned: Seldom,
 }
 
 impl Listing {
     /// `joined` is the list that this member got when it joined.
-    pub(crate) fn new(initial: Vec<EtcdUrl>, joined: Vec<MemberJson>) -> Self {
+    pub(crate) fn new(
+        initial: Vec<EtcdUrl>,
+        records: Option<SrvRecords>,
+        joined: Vec<MemberJson>,
+    ) -> Self {
         let list = List {
             members: joined,
             ..List::default()
@@ -53,6 +60,7 @@ impl Listing {
         let (lists, next_ms) = (vec![list], 0);
         Self {
             initial,
+            records,
             state: Mutex::new(State { lists, next_ms }),
             warned: Seldom::default(),
         }
@@ -78,7 +86,8 @@ impl Listing {
     }
 
     /// Asks the known members in the background, because `caller` was not recognized. If none of them responds, it
-    /// asks those of `--initial-cluster`. A leader does not: its state is current, and those URLs may have new owners.
+    /// asks those of `--initial-cluster` or `--discovery-srv`. A leader does not: its state is current, and those URLs
+    /// may have new owners.
     pub(super) fn refresh(self: &Arc<Self>, shared: &Shared, caller: MemberId, leads: bool) {
         let mut state = self.state();
         if leads || shared.clock.now_ms() < state.next_ms {
@@ -96,7 +105,11 @@ impl Listing {
         tokio::spawn(async move {
             let mut lists = ask_all(&shared, &urls).await;
             if lists.is_empty() {
-                lists = ask_all(&shared, &listing.initial).await;
+                let urls = match &listing.records {
+                    Some(records) => discovery::srv_urls(records).await,
+                    None => listing.initial.clone(),
+                };
+                lists = ask_all(&shared, &urls).await;
             }
             if lists.is_empty() && listing.warned.due("unanswered", 1).is_some() {
                 warn!(

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -179,6 +180,33 @@ func TestDiscovery_O03(t *testing.T) {
 		}
 		names.add("_etcd-server._tcp.late.test.", "m.late.test.", s.PeerURL)
 		harness.Check(t, s.WaitReady(harness.Patience))
+	})
+}
+
+// TestAJoinerThatRestartsBeforeItsFirstEntryFindsItsPeersInTheDNS has no --initial-cluster to verify callers with.
+func TestAJoinerThatRestartsBeforeItsFirstEntryFindsItsPeersInTheDNS(t *testing.T) {
+	namespace.Run(t, syscall.CLONE_NEWNET, func(t *testing.T) {
+		names := serveNames(t)
+		list := func(m *harness.Member) { names.add("_etcd-server._tcp.c.test.", m.Name+".c.test.", m.PeerURL) }
+		c := strangers(t, []harness.Options{rusd()}, func(members []*harness.Member) []string {
+			list(members[0])
+			return []string{"--discovery-srv=c.test"}
+		})
+		founder, joiner := c.Members[0], harness.Need(c.Reserve(rusd()))(t)
+		list(joiner)
+		harness.Check(t, founder.ChangeMembers(func(ctx context.Context, cluster pb.ClusterClient) error {
+			_, err := cluster.MemberAdd(ctx, &pb.MemberAddRequest{PeerURLs: []string{joiner.PeerURL}, IsLearner: true})
+			return err
+		}))
+		// It gets no entry while it cannot be dialed.
+		c.Flags = append(c.Flags, "--initial-cluster=", "--listen-peer-urls=http://127.0.0.2:2380")
+		harness.Check(t, c.Launch(joiner, founder))
+		awaitLog(t, joiner.Server, "restored the member")
+		joiner.Kill()
+
+		joiner.AddFlags("--listen-peer-urls=" + joiner.PeerURL)
+		harness.Check(t, joiner.Restart())
+		harness.Check(t, joiner.CatchUp(founder))
 	})
 }
 
