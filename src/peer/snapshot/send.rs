@@ -3,7 +3,7 @@
 use super::fetch::FetchError;
 use super::handle::{Handle, ask};
 use super::push::push;
-use super::{CATCH_UP_PATH, Pins};
+use super::{CATCH_UP_PATH, Pins, UNKNOWN_PATH};
 use crate::peer::dial::{self, DialError};
 use crate::peer::metrics::{self, Transfer};
 use crate::peer::peers::Peers;
@@ -52,7 +52,7 @@ async fn send(peers: Arc<Peers>, pins: Arc<Pins>, actor: Handle, start: StartSen
         loop {
             let (attempt, result) = match &etcd {
                 Some(remote) => ended(push(peers.shared(), &pins, remote, wanted).await),
-                None => request_catch_up(&peers, wanted).await,
+                None => request_catch_up(&peers, &pins, wanted).await,
             };
             let attempted = |reply| Attempted { id, attempt, reply };
             if !ask(&actor.ports.attempted, attempted).await? {
@@ -79,7 +79,7 @@ fn ended(result: Result<(), FetchError>) -> Tried {
     }
 }
 
-async fn request_catch_up(peers: &Peers, wanted: SendSnapshot) -> Tried {
+async fn request_catch_up(peers: &Peers, pins: &Pins, wanted: SendSnapshot) -> Tried {
     let path = format!("{CATCH_UP_PATH}{}", wanted.log_begins_after.0);
     let Some(remote) = peers.remote(wanted.member) else {
         return ended(Err(DialError::NoAddress.into()));
@@ -87,6 +87,12 @@ async fn request_catch_up(peers: &Peers, wanted: SendSnapshot) -> Tried {
     match remote.ask(Method::POST, &path, Bytes::new()).await {
         Ok((StatusCode::OK, _)) => ended(Ok(())),
         Ok((StatusCode::ACCEPTED, _)) => (Attempt::InProgress, Err(FetchError::Stopping)),
+        // An etcd that has restarted before its first entry knows no peer, so it opens no stream that identifies it.
+        Ok((StatusCode::NOT_FOUND, body))
+            if dial::reason(&body) == UNKNOWN_PATH && peers.shared().identity.takes_etcd =>
+        {
+            ended(push(peers.shared(), pins, &remote, wanted).await)
+        }
         Ok((status, body)) => ended(Err(FetchError::Refused {
             status,
             body: dial::reason(&body),

@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"testing"
 
@@ -218,4 +220,40 @@ func (m *mixed) same() {
 			m.Errorf("%s has %s\n%s has %s", m.Members[0].Name, first, member.Name, has)
 		}
 	}
+}
+
+// TestAnEtcdThatRestartsBeforeItsFirstEntryGetsASnapshot has an etcd that knows no peer, and so refuses every stream.
+func TestAnEtcdThatRestartsBeforeItsFirstEntryGetsASnapshot(t *testing.T) {
+	t.Parallel()
+	kind := rusd()
+	kind.Flags = []string{"--snapshot-catchup-entries=1", "--engine-persist-interval=100ms", "--checkpoint-interval=0"}
+	c := harness.Need(harness.StartCluster([]harness.Options{kind}, quick...))(t)
+	defer c.Close()
+	leader, joiner := c.Members[0], harness.Need(c.Reserve(etcd()))(t)
+	harness.Check(t, harness.Until(harness.Patience, func() error {
+		ctx, cancel := soon()
+		defer cancel()
+		if _, err := pb.NewKVClient(leader.Conn).Put(ctx, &pb.PutRequest{Key: []byte("k")}); err != nil {
+			return err
+		}
+		cut, err := harness.ScrapeSeries(leader.ClientURL+"/metrics", "rusd_raft_log_begins_after_index")
+		if err == nil && cut == 0 {
+			return errors.New("the log is still complete")
+		}
+		return err
+	}))
+	harness.Check(t, leader.ChangeMembers(func(ctx context.Context, cluster pb.ClusterClient) error {
+		_, err := cluster.MemberAdd(ctx, &pb.MemberAddRequest{PeerURLs: []string{joiner.PeerURL}, IsLearner: true})
+		return err
+	}))
+	// It gets no snapshot while it cannot be dialed.
+	port := harness.Need(harness.FreePorts(1))(t)[0]
+	c.Flags = []string{fmt.Sprintf("--listen-peer-urls=http://127.0.0.1:%d", port)}
+	harness.Check(t, c.Launch(joiner, leader))
+	awaitLog(t, joiner.Server, "serving peer traffic")
+	joiner.Kill()
+
+	joiner.AddFlags("--listen-peer-urls=" + joiner.PeerURL)
+	harness.Check(t, joiner.Restart())
+	harness.Check(t, joiner.CatchUp(leader))
 }
