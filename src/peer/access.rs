@@ -83,7 +83,15 @@ impl PeerServer {
         self.peers.shared().check_history(headers)?;
         self.identity.takes(headers)?;
         self.peers.modes().admits(headers)?;
-        self.prove(from, headers).await
+        let sender = self.prove(from, headers).await?;
+        // This member may have dropped pins while it ran release 1.3.0. A peer with a key has them.
+        if matches!(route, Named::Stream(_))
+            && !sender.is_open()
+            && !self.peers.open_names().is_empty()
+        {
+            self.peers.refresh_listing(None);
+        }
+        Ok(sender)
     }
 
     /// The member that has sent one of etcd's requests without a sender. None if the name of any member is open.
@@ -112,9 +120,10 @@ impl PeerServer {
         if let Some(remote) = known.filter(|it| it.admits(signer)) {
             return Ok(remote);
         }
-        // This member may be behind.
-        let leads = self.api.context().raft.leader() == Some(self.identity.member);
-        self.peers.refresh_listing(from, leads);
+        // This member may be behind. A leader is not, and the URLs in its flags may have new owners.
+        if self.api.context().raft.leader() != Some(self.identity.member) {
+            self.peers.refresh_listing(Some(from));
+        }
         let introduced = self.identity.credential.introduced(from, headers);
         let remote = self.peers.meet(from, introduced);
         let remote = remote.ok_or(handshake::STRANGER)?;

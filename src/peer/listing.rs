@@ -85,12 +85,16 @@ impl Listing {
             .copied()
     }
 
-    /// Asks the known members in the background, because `caller` was not recognized. If none of them responds, it
-    /// asks those of `--initial-cluster` or `--discovery-srv`. A leader does not: its state is current, and those URLs
-    /// may have new owners.
-    pub(super) fn refresh(self: &Arc<Self>, shared: &Shared, caller: MemberId, leads: bool) {
+    /// Asks the known members in the background, and then calls `done`. If that is for an `unknown` caller and none of
+    /// them responds, it asks those of `--initial-cluster` or `--discovery-srv`.
+    pub(super) fn refresh(
+        self: &Arc<Self>,
+        shared: &Shared,
+        unknown: Option<MemberId>,
+        done: impl FnOnce() + Send + 'static,
+    ) {
         let mut state = self.state();
-        if leads || shared.clock.now_ms() < state.next_ms {
+        if shared.clock.now_ms() < state.next_ms {
             return;
         }
         state.next_ms = u64::MAX;
@@ -104,14 +108,16 @@ impl Listing {
         let (listing, shared) = (self.clone(), shared.clone());
         tokio::spawn(async move {
             let mut lists = ask_all(&shared, &urls).await;
-            if lists.is_empty() {
+            if lists.is_empty() && unknown.is_some() {
                 let urls = match &listing.records {
                     Some(records) => discovery::srv_urls(records).await,
                     None => listing.initial.clone(),
                 };
                 lists = ask_all(&shared, &urls).await;
             }
-            if lists.is_empty() && listing.warned.due("unanswered", 1).is_some() {
+            if let Some(caller) = unknown.filter(|_| lists.is_empty())
+                && listing.warned.due("unanswered", 1).is_some()
+            {
                 warn!(
                     "remote-peer-id" = %caller,
                     "cannot verify a caller, because no known member responds. If the membership has changed while \
@@ -123,6 +129,8 @@ impl Listing {
             if !lists.is_empty() {
                 state.lists = lists;
             }
+            drop(state);
+            done();
         });
     }
 }

@@ -175,9 +175,15 @@ impl Peers {
         open.map(|it| *it.0).collect()
     }
 
-    /// Asks the other members for their lists, because `caller` was not recognized.
-    pub(super) fn refresh_listing(&self, caller: MemberId, leads: bool) {
-        self.listing.refresh(&self.shared, caller, leads);
+    /// Asks the other members for their lists, and takes their pins. `unknown` is a caller that was not recognized.
+    pub(super) fn refresh_listing(self: &Arc<Self>, unknown: Option<MemberId>) {
+        let peers = self.clone();
+        self.listing.refresh(&self.shared, unknown, move || {
+            for (id, peer) in peers.lock().iter() {
+                let pin = peers.listing.pin_of(*id);
+                pin.into_iter().for_each(|it| peer.remote.note_reported(it));
+            }
+        });
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<MemberId, Peer>> {

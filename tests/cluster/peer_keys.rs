@@ -408,10 +408,13 @@ async fn a_name_is_open_only_while_its_member_runs_the_last_release() {
     insist(&cluster, &[0], "k", "upgraded").await;
     assert!(port.is_open(second.member) && !port.is_open(third.member));
 
-    // The last member has dropped that pin, and cannot dial its owner.
+    // The last member has dropped that pin, and its owner is down.
+    cluster.kill(2);
     cluster.stop(1);
     cluster.restart(1);
     assert!(reaches(true, PATIENCE, || !second.is_open(third.member)).await);
+    cluster.launch_with(2, &[&hidden()]);
+    cluster.server(2).wait_for_log(READY);
     for (port, name) in [
         (port, second),
         (port, third),

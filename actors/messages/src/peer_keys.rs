@@ -66,14 +66,14 @@ impl Observed {
         (self.shown, self.keyless) = (Some(key), [false; 2]);
     }
 
-    /// Another member, at its recorded URL, has reported the peer's pin.
+    /// Another member, at its recorded URL, has reported the peer's pin. It is outdated while the peer shows no key.
     pub fn is_reported(&mut self, key: PublicKey) {
-        self.reported = Some(key);
+        self.reported = (!self.keyless.contains(&true)).then_some(key);
     }
 
     /// A process without a key has answered the dial of a stream, 0 or 1.
     pub fn shows_none(&mut self, stream: usize) {
-        self.shown = None;
+        (self.shown, self.reported) = (None, None);
         self.keyless[stream % 2] = true;
     }
 
@@ -84,7 +84,8 @@ impl Observed {
 
     /// Whether the peer runs a program without keys, so that any caller can use its name.
     pub fn is_open(&self, recorded: Recorded) -> bool {
-        self.keyless.contains(&true) || recorded == Recorded::Keyless && self.shown.is_none()
+        let has_key = self.shown.or(self.reported).is_some();
+        self.keyless.contains(&true) || recorded == Recorded::Keyless && !has_key
     }
 
     /// Whether a caller may use the peer's name. `signer` is the key whose signature the request has.
@@ -110,12 +111,18 @@ mod tests {
         type History = fn(&mut Observed);
         let rolled_back: History = |it| (it.shows(OLD), it.shows_none(0)).1;
         // The history, the state, and whether the name admits no key, OLD, NEW and OTHER.
-        let rows: [(&str, History, Recorded, [u8; 4]); 11] = [
+        let rows: [(&str, History, Recorded, [u8; 4]); 12] = [
             ("not started", |_| (), Nothing, [0, 0, 0, 0]),
             ("started", |it| it.shows(NEW), Nothing, [0, 0, 1, 0]),
             ("undialable", |_| (), Pinned(OLD), [0, 1, 0, 0]),
             ("lost volume", |it| it.shows(NEW), Pinned(OLD), [0, 1, 1, 0]),
             ("far ahead", |it| it.is_reported(NEW), Nothing, [0, 0, 1, 0]),
+            (
+                "pin dropped",
+                |it| it.is_reported(NEW),
+                Keyless,
+                [0, 0, 1, 0],
+            ),
             ("stopped etcd", |_| (), Keyless, [1, 1, 1, 1]),
             ("joining etcd", |it| it.shows_none(1), Nothing, [1, 1, 1, 1]),
             (

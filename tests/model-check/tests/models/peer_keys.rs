@@ -46,7 +46,7 @@ struct World {
     is_dialed: bool,
     /// The program that the member has last published, by its key.
     published: Option<Option<PublicKey>>,
-    /// The program that the peer has last met at the URL, since its own start.
+    /// The program that the peer has last met at the URL or was told of, since its own start.
     met: Option<Option<PublicKey>>,
 }
 
@@ -55,10 +55,13 @@ impl World {
         self.observed.admits(self.recorded, signer)
     }
 
+    fn runs_keyless(&self) -> bool {
+        self.is_dialed && self.process.is_some_and(|it| it.key.is_none())
+    }
+
     fn is_safe(&self) -> bool {
-        let runs_keyless = self.is_dialed && self.process.is_some_and(|it| it.key.is_none());
         let was_keyless = self.published == Some(None) && self.met.is_none_or(|it| it.is_none());
-        runs_keyless || was_keyless || !self.admits(None) && !self.admits(Some(INTRUDER))
+        self.runs_keyless() || was_keyless || !self.admits(None) && !self.admits(Some(INTRUDER))
     }
 
     /// A process gets in once it was dialed. Without that, it does if it has published what it is.
@@ -134,6 +137,9 @@ impl Model for Keys {
         add("another member reports the pin", &|it| {
             if let Some(Some(key)) = it.published {
                 it.observed.is_reported(key);
+                if !it.runs_keyless() {
+                    it.met = Some(Some(key));
+                }
             }
         });
         add("the intruder calls", &|it| match self.without {
