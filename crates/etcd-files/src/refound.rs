@@ -15,6 +15,16 @@ use crate::{BackupError, snapshot_of};
 /// Half of what a store can count to.
 const BUMPED_MAX: i64 = 1 << 60;
 
+/// The entry after which the log of a restored member begins.
+///
+/// It is one entry further than a bootstrap gets. So a member that was not restored is behind, and is sent the state.
+/// Otherwise it would pass for equal, without any data. The last entry stands for the empty one of a first leader, so
+/// the member can also follow an etcd that `etcdutl` restored.
+pub(crate) fn start_of_log(members: usize) -> LogPosition {
+    let index = members as u64 + 1;
+    LogPosition { index, term: 1 }
+}
+
 /// Leaves the machine's engine with these members, at the beginning of a log.
 /// `bump` raises the revision and compacts there, so that no client takes what it has cached for current.
 pub fn refound(
@@ -24,11 +34,7 @@ pub fn refound(
 ) -> Result<Standing, BackupError> {
     let snapshot = snapshot_of(&machine)?;
     let mut standing = snapshot.standing();
-    // One entry further than founders get by themselves: a member that was not restored is behind, and is sent the
-    // state. Else it would pass for equal, without any data. The last entry stands for the empty one of a first leader,
-    // so the member can also follow one that `etcdutl` restored.
-    let index = members.len() as u64 + 1;
-    standing.applied = LogPosition { index, term: 1 };
+    standing.applied = start_of_log(members.len());
     let mut batch = WriteBatch::new();
     if let Some(bump) = bump.map(NonZeroU64::get) {
         let bumped = standing.revision.0.saturating_add_unsigned(bump);

@@ -136,7 +136,12 @@ impl Checked {
             applied,
             last_index: _,
         } = self.adoptee.raft;
-        let reverted = incarnation::read(&self.places.member);
+        let reverted = incarnation::read(&self.places.member).map(|last| last.number);
+        let incarnation = match reverted {
+            // The start gate and the fingerprint apply only to a log on which no member has started.
+            None if self.adoptee.is_just_restored() => 0,
+            _ => plan::first_incarnation(commit, reverted),
+        };
         let imported = Imported {
             identity: Identity { cluster, member },
             vote: Vote {
@@ -151,7 +156,7 @@ impl Checked {
             },
             applied: applied.index,
             conf: rusd_backup::conf_state(&state.members().configuration()),
-            incarnation: plan::first_incarnation(commit, reverted.map(|last| last.number)),
+            incarnation,
         };
         let mut log = Log::open_with(LogConfig::new(self.places.staged_log()), Some(compresses))?;
         let entries = self.adoptee.entries();

@@ -179,3 +179,72 @@ func TestARestoredMemberDoesNotFollowALeaderThatWasNotRestored(t *testing.T) {
 		})
 	}
 }
+
+// restoredByEtcdutl reserves three members of rusd, and restores a file on each for which one is given.
+func restoredByEtcdutl(t *testing.T, files ...string) (c *h.Cluster, all []*h.Member, founders []string) {
+	t.Helper()
+	c = &h.Cluster{}
+	for range 3 {
+		m := h.Need(c.Reserve(h.Options{Bin: rusd.server}))(t)
+		founders = append(founders, m.Name+"="+m.PeerURL)
+	}
+	all = c.Members
+	t.Cleanup(func() {
+		c.Members = all
+		c.Close()
+	})
+	for i, file := range files {
+		run(t, etcd.tool, "--data-dir", all[i].DataDir(), "snapshot", "restore", file, "--name", all[i].Name,
+			"--initial-cluster", strings.Join(founders, ","), "--initial-advertise-peer-urls", all[i].PeerURL)
+	}
+	return c, all, founders
+}
+
+func TestAMemberThatEtcdutlRestoredFromAnotherFileDoesNotServe(t *testing.T) {
+	source := etcd.start(t, "")
+	older := source.save(t)
+	source.Put(t, 2, 1)
+	newer := source.save(t)
+	c, all, founders := restoredByEtcdutl(t, newer, newer, older)
+	c.Members = all[:2]
+	h.Check(t, c.Found(founders))
+	c.Members = all[2:]
+	ended := make(chan error, 1)
+	go func() { ended <- c.Found(founders) }()
+	refusal := h.Until(h.Patience, func() error {
+		if log, _ := os.ReadFile(all[2].LogPath()); !strings.Contains(string(log), "the member waits") {
+			return fmt.Errorf("it does not wait: %s", log)
+		}
+		return nil
+	})
+	all[2].Kill()
+	err := <-ended
+	h.Check(t, refusal)
+	if err == nil {
+		t.Error("the member serves")
+	}
+}
+
+func TestAnEmptyMemberGetsTheDataThatEtcdutlRestoredOnTheOthers(t *testing.T) {
+	source := etcd.start(t, "")
+	source.Put(t, 2, 1)
+	want, file := source.Keys(t, 0), source.save(t)
+	c, all, founders := restoredByEtcdutl(t, file, file)
+	// The empty member bootstraps before it can see the others.
+	c.Members = all[2:]
+	ended := make(chan error, 1)
+	go func() { ended <- c.Found(founders) }()
+	h.Check(t, h.Until(h.Patience, func() error {
+		if log, _ := os.ReadFile(all[2].LogPath()); !strings.Contains(string(log), "starting local member") {
+			return fmt.Errorf("it has not bootstrapped: %s", log)
+		}
+		return nil
+	}))
+	restored := *c
+	restored.Members = all[:2]
+	h.Check(t, restored.Found(founders))
+	h.Check(t, <-ended)
+	for _, m := range all {
+		equal(t, "keys of "+m.Name, connect(t, m.Server, "").Keys(t, 0), want)
+	}
+}

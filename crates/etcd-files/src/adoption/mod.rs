@@ -208,10 +208,16 @@ impl<S: Source> Adoptee<S> {
             Some(version) if CLUSTER_VERSIONS.contains(&version) => {}
             Some(version) => return Err(Refusal::Version(version.to_owned())),
         }
-        let raft = wal.settle(backend.trees.standing.applied)?;
+        let mut raft = wal.settle(backend.trees.standing.applied)?;
         let (roster, learners) = membership::resolve(&backend.trees, &wal, files.open_snap)?;
         if roster.removed.contains(&raft.member) {
             return Err(Refusal::Removed(raft.member));
+        }
+        if is_just_restored {
+            // etcd's restore writes the log of a bootstrap, so an empty member would pass for equal to this one.
+            let start = crate::refound::start_of_log(roster.members.len());
+            (raft.truncated, raft.applied) = (start, start);
+            (raft.commit, raft.last_index) = (start.index, start.index);
         }
         Ok(Self {
             raft,
@@ -255,7 +261,9 @@ impl<S: Source> Adoptee<S> {
 
     /// The entries after the truncation point, uncommitted ones too. Fails at one that rusd could not apply.
     pub fn entries(&self) -> impl Iterator<Item = Result<raftpb::Entry, Refusal>> {
-        self.wal.entries(&self.files, self.raft.applied.index)
+        let entries = (!self.is_just_restored)
+            .then(|| self.wal.entries(&self.files, self.raft.applied.index));
+        entries.into_iter().flatten()
     }
 
     /// The state without its keys, in memory.
