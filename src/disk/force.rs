@@ -4,6 +4,7 @@
 
 use super::recovery::{Opened, RecoveryError};
 use super::{DiskError, note_others};
+use crate::config::ConfigError;
 use rusd_messages::MemberId;
 use rusd_mvcc::offline;
 use rusd_raft::{Identity, Log};
@@ -17,6 +18,19 @@ pub(super) fn is_needed(log: &Log, machine: &StateMachine, member: MemberId) -> 
     let (applied, _) = machine.applied();
     let is_done = machine.members().is_only(member.0) && log.is_settled(applied);
     !is_done && applied.0 >= log.truncated().index
+}
+
+/// Refuses the flag at the first start of a member that was restored with others. It may be left over from an earlier
+/// recovery, whose marker went with the old data. It would evict the other members, which may already serve.
+pub(super) fn refuse_after_restore(log: &Log) -> Result<(), DiskError> {
+    let members = log.configured_members().count();
+    if members > 1 && log.truncated().index > 0 && log.is_as_restored()? {
+        return Err(ConfigError::Rule(format!(
+            "--force-new-cluster would evict the other members of a cluster of {members} that was just restored. \
+             Remove the flag. To serve alone, restore again with only this member in --initial-cluster"
+        )).into());
+    }
+    Ok(())
 }
 
 /// Forces the membership and closes the storage. `peer_urls` are used if the members table lacks this member.

@@ -264,6 +264,7 @@ fn open_forced(
     (store, identity): (&Path, Identity),
     cluster: &Cluster,
 ) -> Result<Opened, DiskError> {
+    force::refuse_after_restore(log)?;
     let opened = open(log)?;
     if !force::is_needed(log, &opened.machine, identity.member) {
         return Ok(opened);

@@ -230,3 +230,24 @@ async fn an_empty_member_does_not_start_beside_its_backup_or_its_data() {
     );
     assert_exits(adopting, "has nothing to adopt");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flag_that_is_left_in_place_does_not_force_a_member_that_was_restored_with_others() {
+    let mut cluster = Cluster::start(3);
+    let file = save(&cluster, "saved").await;
+    for member in 0..3 {
+        wipe(&mut cluster, member);
+        restore(&cluster, member, &file, "restored");
+    }
+    [1, 2].into_iter().for_each(|it| cluster.launch(it));
+    cluster.server(1).wait_for_log(READY);
+    insist(&cluster, &[1], "k", "later").await;
+    for _ in 0..2 {
+        cluster.launch_with(0, &["--force-new-cluster"]);
+        cluster.server(0).wait_for_log("that was just restored");
+        assert_eq!(cluster.server(0).wait().code(), Some(1));
+    }
+    cluster.restart(0);
+    let found = read(&mut cluster.patient_client(0).await, "k").await;
+    assert_eq!(found.as_deref(), Some("later"));
+}
