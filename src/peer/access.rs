@@ -86,7 +86,7 @@ impl PeerServer {
         let sender = self.prove(from, headers).await?;
         // This member may have dropped pins while it ran release 1.3.0. A peer with a key has them.
         if matches!(route, Named::Stream(_))
-            && !sender.is_open()
+            && sender.signer(headers).is_some()
             && !self.peers.open_names().is_empty()
         {
             self.peers.refresh_listing(None);

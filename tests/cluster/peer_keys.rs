@@ -37,7 +37,11 @@ pub fn private_key(cluster: &mut Cluster, member: usize) -> [u8; 32] {
 
 /// The headers that sign a request.
 pub fn proof(key: &[u8; 32], cluster: u64, from: u64, to: u64) -> Headers {
-    let (mut headers, start) = (HeaderMap::new(), Incarnation::default());
+    proof_of(Incarnation::default(), key, cluster, from, to)
+}
+
+fn proof_of(start: Incarnation, key: &[u8; 32], cluster: u64, from: u64, to: u64) -> Headers {
+    let mut headers = HeaderMap::new();
     let credential = Credential::new(ClusterId(cluster), MemberId(from), key).unwrap();
     credential.prove(start, MemberId(to), &mut headers);
     let proof = headers["x-rusd-proof"].to_str().unwrap().to_owned();
@@ -178,6 +182,24 @@ async fn no_caller_takes_the_name_of_a_running_a_stopped_or_an_unstarted_member(
     assert!(
         port.ask("GET /rusd/lineage", &for_another.concat())
             .contains(UNSIGNED)
+    );
+
+    // Even the key opens no tunnel with a nonce that its member has not issued.
+    let probed = peer.ask("GET /raft/probing", &Vec::new());
+    let shown = |name: &str| {
+        probed
+            .lines()
+            .find_map(|it| it.strip_prefix(name)?.strip_prefix(": "))
+            .unwrap()
+    };
+    let start = shown("x-rusd-incarnation").parse().unwrap();
+    let own = ["x-rusd-position", "x-rusd-claims"].map(|it| (it, shown(it).to_owned()));
+    let signed = proof_of(start, &key, port.cluster, peer.member, port.member);
+    let headers = [port.headers(peer.member), own.into(), signed].concat();
+    let response = port.ask("GET /rusd/relay/open/1", &headers);
+    assert!(
+        response.contains("has not confirmed this tunnel"),
+        "{response}"
     );
 
     // After its own restart, only the pin tells member 0 that the stopped member has a key.

@@ -86,7 +86,6 @@ func TestBeside_C01_C02_C03_C04_C05_C06(t *testing.T) {
 
 	compare(t, sides, []row{
 		{"C-02 all become healthy", func(s *side) string { return s.settled(1, true) }},
-		// rusd still accepts posted messages while a stream is new. Healthy members have older streams.
 		{"a message on the peer port", message(1, 1)},
 		{"a message for somebody else on the peer port", message(1, 3)},
 		{"C-01 add a taken URL", func(s *side) string { return s.add(1, false, s.Members[1].PeerURL) }},

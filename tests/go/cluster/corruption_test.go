@@ -110,6 +110,8 @@ func findOut(c *harness.Cluster) (string, error) {
 func lies(honest string, isLying *atomic.Bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/members/hashkv" || !isLying.Load() {
+			// As from an etcd that has yet to learn of its peers. rusd then answers unsigned requests for hashes.
+			w.Header().Set("X-Etcd-Cluster-ID", r.Header.Get("X-Etcd-Cluster-ID"))
 			http.NotFound(w, r)
 			return
 		}

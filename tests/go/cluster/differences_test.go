@@ -11,8 +11,8 @@ type difference struct {
 
 var differences = []difference{
 	{
-		reason: "rusd takes the messages of a rusd member only from its streams",
-		rows:   []string{"a message on the peer port"},
+		reason: "rusd takes the messages of a rusd member only with its signature",
+		rows:   []string{"a message on the peer port", "a message for somebody else on the peer port"},
 	},
 	{
 		reason: "rusd gives up after the time that a request may take, etcd when the client does",

@@ -229,7 +229,7 @@ func TestRelayReturnsNoOlderRevisionWithoutPeers(t *testing.T) {
 		kv, put := pb.NewKVClient(c.full.Conn), &pb.PutRequest{Key: []byte("k")}
 		h.Need(kv.Put(c.ctx, put))(t)
 		says(t, c.text(http.Post(c.full.ClientURL+"/v3/lock/lock", "", strings.NewReader(`{"name":"bA=="}`))), `"key"`)
-		says(t, c.openTunnelWithoutClaim(), "has not confirmed this tunnel")
+		says(t, c.openTunnelWithoutKey(), "is not signed")
 
 		read := &pb.RangeRequest{Key: put.Key, Serializable: true}
 		h.Need(pb.NewKVClient(c.Members[2].Conn).Range(c.ctx, &pb.RangeRequest{Key: put.Key}))(t)
@@ -243,8 +243,8 @@ func TestRelayReturnsNoOlderRevisionWithoutPeers(t *testing.T) {
 	})
 }
 
-// openTunnelWithoutClaim has the full member's headers, and a nonce that this member has not issued.
-func (c trio) openTunnelWithoutClaim() string {
+// openTunnelWithoutKey has the full member's public headers. tests/cluster/peer_keys.rs also tries its key.
+func (c trio) openTunnelWithoutKey() string {
 	probed := h.Need(http.Get(c.full.PeerURL + "/raft/probing"))(c.t)
 	defer probed.Body.Close()
 	request := h.Must(http.NewRequestWithContext(c.ctx, "GET", c.leader.PeerURL+"/rusd/relay/open/1", nil))

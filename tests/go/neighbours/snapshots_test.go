@@ -83,7 +83,7 @@ func TestSnapshotsThatAreOldCutOrForeignChangeNothing_O09(t *testing.T) {
 	ahead := front(now.RaftTerm, 1000)
 	s.mustSay(post(body(ahead), "X-Etcd-Cluster-ID", "abc"), "412", "cluster ID mismatch")
 	s.mustSay(post(body(ahead), "X-Server-Version", "3.5.20"), "412", "rusd mixes only with etcd")
-	s.mustSay(post(body(ahead), "X-Server-From", "abc"), "409", "another leader")
+	s.mustSay(post(body(ahead), "X-Server-From", "abc"), "404", "sender not found")
 	s.mustSay(post(body([]byte("twelve bytes"))), "500", "does not begin with a Raft snapshot message")
 	s.mustSay(post(body(front(now.RaftTerm-1, 1000))), "500", "and this is term")
 	s.mustSay(post(body(front(now.RaftTerm, now.RaftIndex), image)), "204")
@@ -103,6 +103,12 @@ func TestSnapshotsThatAreOldCutOrForeignChangeNothing_O09(t *testing.T) {
 	m.Kill()
 	h.Check(t, m.Restart())
 	s.agrees(m)
+
+	h.Check(t, s.Promote(m, s.leader))
+	follower := s.join(etcd())
+	s.put("key", "newest")
+	s.agrees(m)
+	s.mustSay(post(body(ahead), "X-Server-From", fmt.Sprintf("%x", follower.ID)), "409", "another leader")
 }
 
 // etcd keeps a record of no key from then on, and hashes it.
