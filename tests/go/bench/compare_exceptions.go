@@ -63,6 +63,46 @@ var exceptions = []exception{
 		prevents: "A restart would lose each further write.",
 	},
 	{
+		fault:    "A running member's files are overwritten in place, or its log has lost its synced end.",
+		prevents: "It would serve without acknowledged writes.",
+	},
+	{
+		fault:    "An empty member finds its old cluster, its archive or its data nearby, or cannot read its archive.",
+		prevents: "It would serve empty, and acknowledge writes that the cluster never gets.",
+	},
+	{
+		fault:    "Members were restored from different data or with different flags, or the old cluster still has a leader.",
+		prevents: "They would hold different keys, or form separate clusters.",
+	},
+	{
+		fault:    "A restore has failed, and the member is started.",
+		prevents: "It would serve empty.",
+	},
+	{
+		fault:    "A snapshot is requested from a member whose peers are silent.",
+		prevents: "They may have a quorum, so a restore could lack acknowledged writes.",
+	},
+	{
+		fault:    "A source of a restore shows that it lacks writes.",
+		prevents: "The restore would drop them.",
+	},
+	{
+		fault:    "Another program would delete the data directory.",
+		prevents: "All data.",
+	},
+	{
+		fault:    "The endpoints of `grpc-proxy` name different clusters in equal numbers.",
+		prevents: "Writes would be spread over both.",
+	},
+	{
+		fault:    "The quorum needs a member that cannot verify its peers: all that it knows are gone, or they cannot be dialed and have not published their keys.",
+		prevents: "A stranger could pose as its leader.",
+	},
+	{
+		fault:    "A new store has an unusable `--initial-root-password-file`.",
+		prevents: "It would serve without a login.",
+	},
+	{
 		fault:    "A member finds a wrong checksum in its storage.",
 		prevents: "Damaged values could reach clients, snapshots and backups.",
 	},
