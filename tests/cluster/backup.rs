@@ -489,7 +489,8 @@ async fn a_second_restore_from_an_archive_passes_the_revisions_of_the_first() {
     };
     let second = ",second=http://localhost:1";
     assert_eq!(bump("first", "one", second), 1);
-    // Forcing keeps the cluster's ID, and lets this member upload without the other.
+    // Forcing keeps the cluster's ID, and lets this member upload without the other. A first start cannot force.
+    Server::spawn(&path("first"), &options).wait_for_log("serving peer traffic");
     let mut forced = options.clone();
     forced.args.push("--force-new-cluster".to_owned());
     let server = Server::start(&path("first"), &forced);
