@@ -163,12 +163,7 @@ func TestARestoredMemberDoesNotFollowALeaderThatWasNotRestored(t *testing.T) {
 			c.Members = all[2:]
 			ended := make(chan error, 1)
 			go func() { ended <- c.Found(founders) }()
-			refusal := h.Until(h.Patience, func() error {
-				if log, _ := os.ReadFile(restored.LogPath()); !strings.Contains(string(log), "refusing to follow the leader") {
-					return fmt.Errorf("it is not refused: %s", log)
-				}
-				return nil
-			})
+			refusal := awaitLogged(restored, "refusing to follow the leader")
 			restored.Kill()
 			err := <-ended
 			c.Members = all
@@ -180,13 +175,23 @@ func TestARestoredMemberDoesNotFollowALeaderThatWasNotRestored(t *testing.T) {
 	}
 }
 
+// awaitLogged waits until the log of a member has the text.
+func awaitLogged(m *h.Member, text string) error {
+	return h.Until(h.Patience, func() error {
+		if log, _ := os.ReadFile(m.LogPath()); !strings.Contains(string(log), text) {
+			return fmt.Errorf("%s has not logged %q: %s", m.Name, text, log)
+		}
+		return nil
+	})
+}
+
 // restoredByEtcdutl reserves three members of rusd, and restores a file on each for which one is given.
-func restoredByEtcdutl(t *testing.T, files ...string) (c *h.Cluster, all []*h.Member, founders []string) {
+func restoredByEtcdutl(t *testing.T, files ...string) (c *h.Cluster, all []*h.Member, initial []string) {
 	t.Helper()
 	c = &h.Cluster{}
 	for range 3 {
 		m := h.Need(c.Reserve(h.Options{Bin: rusd.server}))(t)
-		founders = append(founders, m.Name+"="+m.PeerURL)
+		initial = append(initial, m.Name+"="+m.PeerURL)
 	}
 	all = c.Members
 	t.Cleanup(func() {
@@ -195,9 +200,9 @@ func restoredByEtcdutl(t *testing.T, files ...string) (c *h.Cluster, all []*h.Me
 	})
 	for i, file := range files {
 		run(t, etcd.tool, "--data-dir", all[i].DataDir(), "snapshot", "restore", file, "--name", all[i].Name,
-			"--initial-cluster", strings.Join(founders, ","), "--initial-advertise-peer-urls", all[i].PeerURL)
+			"--initial-cluster", strings.Join(initial, ","), "--initial-advertise-peer-urls", all[i].PeerURL)
 	}
-	return c, all, founders
+	return c, all, initial
 }
 
 func TestAMemberThatEtcdutlRestoredFromAnotherFileDoesNotServe(t *testing.T) {
@@ -205,18 +210,13 @@ func TestAMemberThatEtcdutlRestoredFromAnotherFileDoesNotServe(t *testing.T) {
 	older := source.save(t)
 	source.Put(t, 2, 1)
 	newer := source.save(t)
-	c, all, founders := restoredByEtcdutl(t, newer, newer, older)
+	c, all, initial := restoredByEtcdutl(t, newer, newer, older)
 	c.Members = all[:2]
-	h.Check(t, c.Found(founders))
+	h.Check(t, c.Found(initial))
 	c.Members = all[2:]
 	ended := make(chan error, 1)
-	go func() { ended <- c.Found(founders) }()
-	refusal := h.Until(h.Patience, func() error {
-		if log, _ := os.ReadFile(all[2].LogPath()); !strings.Contains(string(log), "the member waits") {
-			return fmt.Errorf("it does not wait: %s", log)
-		}
-		return nil
-	})
+	go func() { ended <- c.Found(initial) }()
+	refusal := awaitLogged(all[2], "the member waits")
 	all[2].Kill()
 	err := <-ended
 	h.Check(t, refusal)
@@ -229,20 +229,15 @@ func TestAnEmptyMemberGetsTheDataThatEtcdutlRestoredOnTheOthers(t *testing.T) {
 	source := etcd.start(t, "")
 	source.Put(t, 2, 1)
 	want, file := source.Keys(t, 0), source.save(t)
-	c, all, founders := restoredByEtcdutl(t, file, file)
+	c, all, initial := restoredByEtcdutl(t, file, file)
 	// The empty member bootstraps before it can see the others.
 	c.Members = all[2:]
 	ended := make(chan error, 1)
-	go func() { ended <- c.Found(founders) }()
-	h.Check(t, h.Until(h.Patience, func() error {
-		if log, _ := os.ReadFile(all[2].LogPath()); !strings.Contains(string(log), "starting local member") {
-			return fmt.Errorf("it has not bootstrapped: %s", log)
-		}
-		return nil
-	}))
+	go func() { ended <- c.Found(initial) }()
+	h.Check(t, awaitLogged(all[2], "starting local member"))
 	restored := *c
 	restored.Members = all[:2]
-	h.Check(t, restored.Found(founders))
+	h.Check(t, restored.Found(initial))
 	h.Check(t, <-ended)
 	for _, m := range all {
 		equal(t, "keys of "+m.Name, connect(t, m.Server, "").Keys(t, 0), want)
