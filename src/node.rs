@@ -298,7 +298,7 @@ impl Node {
                 continue;
             }
             let stopped = tokio::time::timeout(STOP_TIMEOUT, stopped).await;
-            if stopped.is_err() && !rusd_held::is_any_missing() {
+            if stopped.is_err() && !rusd_held_files::is_any_missing() {
                 warn!("timed out waiting for an actor to stop; acknowledged writes are on disk");
             }
             is_clean &= matches!(stopped, Ok(Ok(())));

@@ -11,7 +11,7 @@ use crate::{Result, text};
 use clap::{ArgGroup, ArgMatches, Command};
 use futures_util::future::join_all;
 use prost::Message;
-use rusd_archive::{KeyRange, Restored};
+use rusd_backup_archive::{KeyRange, Restored};
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::mvccpb::KeyValue;
 use serde::Serialize;

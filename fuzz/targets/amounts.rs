@@ -2,7 +2,7 @@
 
 use super::{Case, Outcome, Target};
 use rusd::config::{duration, load_with};
-use rusd_archive::time;
+use rusd_backup_archive::time;
 use std::{io, iter};
 
 /// See the module.

@@ -1,8 +1,8 @@
 //! The listing of a backup archive. Each part is a name.
 
 use super::{Case, Outcome, Target};
-use rusd_archive::plan::Policy;
-use rusd_archive::{Inventory, Listed, Target as Wanted};
+use rusd_backup_archive::plan::Policy;
+use rusd_backup_archive::{Inventory, Listed, Target as Wanted};
 
 /// See the module.
 pub const TARGET: Target = Target {

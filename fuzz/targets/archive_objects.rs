@@ -5,8 +5,8 @@ use super::entries::{open, requests, write_out};
 use super::{Case, Outcome, Target};
 use bytes::Bytes;
 use prost::Message;
-use rusd_archive::segment::{Entry, Mark, Segment};
-use rusd_archive::{
+use rusd_backup_archive::segment::{Entry, Mark, Segment};
+use rusd_backup_archive::{
     Archive, ArchiveError, Base, Claim, Fill, Identities, Kind, Listed, LogObject, Objects,
     Recipients, Result, Shape, Target as Wanted, Tip, base,
 };
@@ -111,7 +111,7 @@ fn source() -> base::Source {
     machine.apply(entry).unwrap();
     write_out(&mut machine, &*engine);
     base::Source {
-        snapshot: rusd_backup::snapshot_of(&machine).unwrap(),
+        snapshot: rusd_etcd_files::snapshot_of(&machine).unwrap(),
         digest: machine.digest_at(Index(1)).unwrap().by_name(),
         time_ms: 1_000,
     }

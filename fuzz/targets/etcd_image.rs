@@ -1,7 +1,7 @@
 //! A backend of etcd, a part for each page without the zeros that it ends with.
 
 use super::{Case, Outcome, Target};
-use rusd_backup::{BackupError, Export, Image, Status, snapshot_of};
+use rusd_etcd_files::{BackupError, Export, Image, Status, snapshot_of};
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::{LeaseId, MemberId, Revision};
 use rusd_state::StateMachine;

@@ -4,8 +4,8 @@
 use super::{Case, Outcome, Target};
 use prost::Message;
 use prost::encoding::{bytes, uint32};
-use rusd_backup::BackupError;
-use rusd_backup::wal::Tail;
+use rusd_etcd_files::BackupError;
+use rusd_etcd_files::wal::Tail;
 use rusd_proto::etcdserverpb::{InternalRaftRequest, PutRequest};
 use rusd_proto::raftpb::Entry;
 use rusd_state::StateMachine;

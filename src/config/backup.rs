@@ -2,7 +2,7 @@
 
 use super::error::ConfigError;
 use super::settings::Settings;
-use rusd_archive::{ArchiveError, Location, Recipients};
+use rusd_backup_archive::{ArchiveError, Location, Recipients};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -4,7 +4,7 @@ use super::layout::{Layout, has_log};
 use super::plan::Part;
 use super::small_files::Place;
 use super::{DataDirError, own_files};
-use rusd_held::Held;
+use rusd_held_files::Held;
 use std::path::{Path, PathBuf};
 
 /// The log or the storage.

@@ -213,7 +213,7 @@ impl DataDir {
                 .to_str()
                 .is_some_and(super::naming::is_segment)
             {
-                rusd_held::hold(&entry.path())?;
+                rusd_held_files::hold(&entry.path())?;
             }
         }
         Ok(())
@@ -376,7 +376,7 @@ pub(super) fn make_dir(path: &Path) -> Result<(), DataDirError> {
         }
         return Ok(());
     }
-    rusd_held::check(path)
+    rusd_held_files::check(path)
         .and_then(|()| DirBuilder::new().recursive(true).mode(MODE).create(path))
         .map_err(|source| io_error("create the directory", path, source))
 }

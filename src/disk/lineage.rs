@@ -3,13 +3,13 @@
 //! It has the line of a [`Lineage`], the lines of a [`Provenance`], and after a forced start a [`FormerLog`]. Release
 //! 1.0.0 wrote only the first or the last part.
 
-use rusd_archive::Provenance;
-use rusd_archive::segment::Entry;
+use rusd_backup::{FormerLog, Lineage};
+use rusd_backup_archive::Provenance;
+use rusd_backup_archive::segment::Entry;
 use rusd_messages::Index;
 use rusd_messages::mvcc::{CommittedEntry, EntryKind};
 use rusd_raft::Log;
 use rusd_storage::engine::SmallFile;
-use rusd_uploader::{FormerLog, Lineage};
 use std::fs::OpenOptions;
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;

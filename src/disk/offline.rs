@@ -4,7 +4,7 @@ use super::layout::Layout;
 use super::recovery::{self, Opened, RecoveryError};
 use super::sharing::Sharing;
 use super::{DataDir, DataDirError, check, rehearsal};
-use rusd_backup::{BackupError, snapshot_of};
+use rusd_etcd_files::{BackupError, snapshot_of};
 use rusd_raft::LogError;
 use rusd_state::StateMachine;
 use rusd_storage::At;

@@ -45,7 +45,7 @@ impl PromiseMarker {
 
     /// Call this after Raft has stopped. A failure only delays the first vote after the next start.
     pub(crate) fn remove(&self) {
-        match rusd_held::check(&self.path).and_then(|()| fs::remove_file(&self.path)) {
+        match rusd_held_files::check(&self.path).and_then(|()| fs::remove_file(&self.path)) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 warn!(%error, path = %self.path.display(), "failed to remove the read lease marker");
             }

@@ -202,9 +202,9 @@ impl Restoring {
     /// Records which timelines the data comes from. Without that, the cluster continues no archive.
     pub fn note_provenance(
         &self,
-        provenance: rusd_archive::Provenance,
+        provenance: rusd_backup_archive::Provenance,
     ) -> Result<(), OfflineError> {
-        let (store, lineage) = (&self.dir.store, Some(rusd_uploader::Lineage::Restored));
+        let (store, lineage) = (&self.dir.store, Some(rusd_backup::Lineage::Restored));
         let stored = lineage::Stored {
             lineage,
             provenance,

@@ -9,7 +9,7 @@ use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use rusd_console::{Config, Mode, Warning, guard};
 use rusd_doctor::observed::Exposure;
-use rusd_gateway::errors;
+use rusd_json::errors;
 use rusd_proto::EtcdError;
 use std::sync::Arc;
 

@@ -21,7 +21,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full, combinators::UnsyncBoxBody};
 use hyper::body::Incoming;
 use percent_encoding::percent_decode_str;
-use rusd_gateway::json_response as json;
+use rusd_json::json_response as json;
 use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
 

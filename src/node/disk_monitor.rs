@@ -1,6 +1,6 @@
 //! The thread that measures the disk, and passes the plan of [`Space`] to those who act on it.
 //!
-//! It also pauses the log while files of the member are [missing](rusd_held). The member does not exit then, because
+//! It also pauses the log while files of the member are [missing](rusd_held_files). The member does not exit then, because
 //! its open files may be the last copy of the data.
 //!
 //! It keeps the [witnesses](crate::disk::witness) of the log. If those are overwritten, the member exits: its open
@@ -16,7 +16,7 @@ use crate::disk::witness::Keeper;
 use arc_swap::ArcSwap;
 use flume::RecvTimeoutError;
 use prometheus::{IntGauge, IntGaugeVec};
-use rusd_held::Watch;
+use rusd_held_files::Watch;
 use rusd_messages::cells::capabilities::Capability;
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::members::RaiseAlarm;

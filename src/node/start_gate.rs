@@ -6,7 +6,7 @@ use crate::disk::adoption::nearby;
 use crate::peer::{EarlyPort, Found, Standing};
 use crate::tls::Connector;
 use futures_util::future::{BoxFuture, FutureExt, join_all};
-use rusd_archive::Location;
+use rusd_backup_archive::Location;
 use rusd_members::start_gate::{
     Archive, Candidate, Evidence, Restored, StartGate, Surroundings, Verdict,
 };

@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// What the log says last.
 fn last_words() -> &'static str {
-    match rusd_held::is_any_missing() {
+    match rusd_held_files::is_any_missing() {
         true => "exiting; files of this member are missing, so a restart may not find its data",
         false => "exiting; a restart recovers from the data on disk",
     }

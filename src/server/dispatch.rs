@@ -274,7 +274,7 @@ fn too_many_calls(request: &Request<Incoming>) -> Response<AppBody> {
         return rpc::too_many_requests().map(boxed);
     }
     if request.uri().path().starts_with("/v3") {
-        return rusd_gateway::errors::response(&EtcdError::TooManyRequests).map(boxed);
+        return rusd_json::errors::response(&EtcdError::TooManyRequests).map(boxed);
     }
     plain(http::StatusCode::SERVICE_UNAVAILABLE, "too many requests\n")
 }

@@ -90,7 +90,7 @@ const BORDERS: &[Border] = &[
         why: "only the node knows concrete actors",
     },
     Border { name: "rusd_auth", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
-    Border { name: "rusd_uploader", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
+    Border { name: "rusd_backup", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
     Border {
         name: "object_store",
         outside: ALL,

@@ -63,7 +63,7 @@ const ROOMS: &[Room] = &[
         ours_for_tests: &[],
     },
     Room {
-        name: "rusd-held",
+        name: "rusd-held-files",
         ours: &[],
         foreign: &[],
         ours_for_tests: &[],
@@ -76,7 +76,7 @@ const ROOMS: &[Room] = &[
     },
     Room {
         name: "rusd-storage",
-        ours: &["rusd-held", "rusd-proto", "store"],
+        ours: &["rusd-held-files", "rusd-proto", "store"],
         foreign: &[
             "arc-swap",
             "bytes",
@@ -133,7 +133,7 @@ const ROOMS: &[Room] = &[
         ours_for_tests: &[],
     },
     Room {
-        name: "rusd-backup",
+        name: "rusd-etcd-files",
         ours: &["rusd-bbolt", "rusd-proto", "rusd-state", "rusd-storage"],
         foreign: &[
             "aws-lc-rs",
@@ -160,9 +160,9 @@ const ROOMS: &[Room] = &[
         ours_for_tests: &[],
     },
     Room {
-        name: "rusd-archive",
+        name: "rusd-backup-archive",
         ours: &[
-            "rusd-backup",
+            "rusd-etcd-files",
             "rusd-proto",
             "rusd-state",
             "rusd-storage",
@@ -197,12 +197,12 @@ const ROOMS: &[Room] = &[
         ours_for_tests: &[],
     },
     Room {
-        name: "rusd-uploader",
-        ours: &["rusd-archive", "rusd-messages"],
+        name: "rusd-backup",
+        ours: &["rusd-backup-archive", "rusd-messages"],
         foreign: &["actix", "flume", "prometheus", "tracing"],
         ours_for_tests: &[
-            "rusd-archive",
-            "rusd-backup",
+            "rusd-backup-archive",
+            "rusd-etcd-files",
             "rusd-kit",
             "rusd-model",
             "rusd-proto",
@@ -228,7 +228,7 @@ const ROOMS: &[Room] = &[
     },
     Room {
         name: "rusd-raft",
-        ours: &["rusd-held", "rusd-messages", "rusd-proto"],
+        ours: &["rusd-held-files", "rusd-messages", "rusd-proto"],
         foreign: &[
             "actix",
             "bytes",
@@ -252,7 +252,7 @@ const ROOMS: &[Room] = &[
     Room {
         name: "rusd-mvcc",
         ours: &[
-            "rusd-held",
+            "rusd-held-files",
             "rusd-messages",
             "rusd-proto",
             "rusd-state",
@@ -329,7 +329,7 @@ const ROOMS: &[Room] = &[
         ours_for_tests: &["rusd-kit", "rusd-storage"],
     },
     Room {
-        name: "rusd-gateway",
+        name: "rusd-json",
         ours: &["rusd-proto"],
         foreign: &[
             "bytes",
@@ -374,7 +374,7 @@ const ROOMS: &[Room] = &[
     },
     Room {
         name: "rusd-console",
-        ours: &["rusd-doctor", "rusd-gateway", "rusd-proto"],
+        ours: &["rusd-doctor", "rusd-json", "rusd-proto"],
         foreign: &[
             "base64",
             "bytes",
@@ -395,16 +395,16 @@ const ROOMS: &[Room] = &[
     Room {
         name: "rusd",
         ours: &[
-            "rusd-held",
-            "rusd-archive",
+            "rusd-held-files",
+            "rusd-backup-archive",
             "rusd-auth",
-            "rusd-backup",
+            "rusd-etcd-files",
             "rusd-command-line",
             "rusd-compactor",
             "rusd-consistency",
             "rusd-console",
             "rusd-doctor",
-            "rusd-gateway",
+            "rusd-json",
             "rusd-lease",
             "rusd-members",
             "rusd-messages",
@@ -415,7 +415,7 @@ const ROOMS: &[Room] = &[
             "rusd-snapshot",
             "rusd-state",
             "rusd-storage",
-            "rusd-uploader",
+            "rusd-backup",
             "rusd-watch",
             "rusd-x509",
         ],
@@ -481,11 +481,11 @@ const ROOMS: &[Room] = &[
     Room {
         name: "rusdctl",
         ours: &[
-            "rusd-archive",
+            "rusd-backup-archive",
             "rusd-command-line",
             "rusd-console",
             "rusd-doctor",
-            "rusd-gateway",
+            "rusd-json",
             "rusd-proto",
             "rusd-x509",
         ],
@@ -596,8 +596,8 @@ const FOR_TESTS_OF: &[(&str, &str)] = &[
     ("rusd", "raft"),
     ("rusd-model-check", "stateright"),
     ("rusd-raft", "actix-rt"),
-    ("rusd-uploader", "age"),
-    ("rusd-held", "tempfile"),
+    ("rusd-backup", "age"),
+    ("rusd-held-files", "tempfile"),
     ("rusd-x509", "rcgen"),
 ];
 

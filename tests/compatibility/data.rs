@@ -332,8 +332,8 @@ async fn a_backup_archive_of_format_1_is_restored_whole() {
 /// The first build with notes, undated marks and `BACKUP_LINEAGE`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_archive_with_notes_is_restored_whole() {
-    use rusd_archive::{Access, Inventory, Objects, Store};
-    use rusd_uploader::Lineage;
+    use rusd_backup::Lineage;
+    use rusd_backup_archive::{Access, Inventory, Objects, Store};
     let directory = restore_archive("archive-notes-1", &[]).await;
     let url = format!("file://{}/archive", directory.path().display());
     let list = || Store::open(&url.parse().unwrap(), Access::Restore)?.list(None);
@@ -358,7 +358,7 @@ async fn the_archive_of_a_cluster_that_release_1_0_0_has_restored_is_whole() {
 /// The first build with intents, descents and a provenance.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forked_backup_archive_is_restored_whole() {
-    use rusd_archive::{Access, Catalog, Intent, Lines, Objects, Provenance, Store, Tie};
+    use rusd_backup_archive::{Access, Catalog, Intent, Lines, Objects, Provenance, Store, Tie};
     let directory = restore_archive("archive-lines-1", &["--timeline=2"]).await;
     let url = format!("file://{}/archive", directory.path().display());
     let file = directory.path().join("data/member/snap/db/BACKUP_LINEAGE");

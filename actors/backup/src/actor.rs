@@ -30,7 +30,7 @@ pub(crate) struct Backup {
 /// What a worker thread has done.
 pub(crate) enum Done {
     Job(Box<(Outcome, Facts)>),
-    Proof(rusd_archive::Result<Proved>),
+    Proof(rusd_backup_archive::Result<Proved>),
 }
 
 impl Actor for Backup {

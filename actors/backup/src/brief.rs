@@ -3,7 +3,7 @@
 
 use crate::core::{Belief, Config, Options};
 use crate::relation::Relation;
-use rusd_archive::{Claim, Inventory, Lines, Note, Piece, Remark, Sweep};
+use rusd_backup_archive::{Claim, Inventory, Lines, Note, Piece, Remark, Sweep};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -96,7 +96,7 @@ pub struct Facts {
     /// Of `List`: the IDs of the members, if they are known.
     pub(crate) members: Vec<u64>,
     /// Of `List`: the member's policy, with the longest retention in the cluster.
-    pub(crate) policy: Option<rusd_archive::plan::Policy>,
+    pub(crate) policy: Option<rusd_backup_archive::plan::Policy>,
     /// Whether the base snapshot of `Maintain` was read back whole.
     pub(crate) is_read_back: bool,
 }

@@ -1,9 +1,9 @@
 //! What the core asks of the workers, and what they report.
 
 use crate::core::Belief;
-use rusd_archive::plan::Plan;
-use rusd_archive::segment::Mark;
-use rusd_archive::{ArchiveError, Base, Catalog, Claim, LogObject, Result, Tip};
+use rusd_backup_archive::plan::Plan;
+use rusd_backup_archive::segment::Mark;
+use rusd_backup_archive::{ArchiveError, Base, Catalog, Claim, LogObject, Result, Tip};
 
 /// Work that may block. Each job gets exactly one [`Outcome`].
 #[derive(Clone, Debug)]

@@ -2,7 +2,7 @@
 //!
 //! The ID of a *history* is the upper half of the ID of a claim.
 
-use rusd_archive::{Anchor, Claim};
+use rusd_backup_archive::{Anchor, Claim};
 use std::collections::BTreeSet;
 use std::fmt;
 

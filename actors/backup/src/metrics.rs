@@ -2,7 +2,7 @@
 
 use crate::core::{Health, Options, Status};
 use prometheus::{Gauge, IntCounter, IntGauge, IntGaugeVec};
-use rusd_archive::Kind;
+use rusd_backup_archive::Kind;
 use rusd_messages::metrics::{counter, float_gauge, gauge, gauges};
 use std::sync::LazyLock;
 

@@ -1,6 +1,6 @@
 //! The retention of the cluster is the longest among its members. They exchange their settings through the archive.
 
-use rusd_archive::{Result, Store};
+use rusd_backup_archive::{Result, Store};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 use tracing::{info, warn};

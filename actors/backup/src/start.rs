@@ -9,7 +9,7 @@ use crate::metrics::Report;
 use crate::retention::Retention;
 use crate::worker::{Member, Worker};
 use actix::{Actor, ArbiterHandle};
-use rusd_archive::{Access, ArchiveError, Identities, Location, Recipients, Store};
+use rusd_backup_archive::{Access, ArchiveError, Identities, Location, Recipients, Store};
 use rusd_messages::backup::BackUp;
 use rusd_messages::{Port, Stop, Tick};
 use std::io;
@@ -66,7 +66,7 @@ pub fn start_with(
 ) -> io::Result<(Ports, Port<BackUp>)> {
     options.recipients = settings.recipients.fingerprint();
     options.has_identity = identity.is_some();
-    options.archive = rusd_archive::Provenance::archive_id(&settings.location);
+    options.archive = rusd_backup_archive::Provenance::archive_id(&settings.location);
     let sample = member.sample();
     member.hold(sample.log_begins_after);
     let ((quick, quick_jobs), (slow, slow_jobs)) = (flume::bounded(1), flume::bounded(1));

@@ -8,7 +8,7 @@ use crate::{
     Objects, Point, Provenance, Result, Target, Tie, Window, base, segment,
 };
 use prost::Message;
-use rusd_backup::Progress;
+use rusd_etcd_files::Progress;
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::Revision;
 use rusd_proto::mvccpb::KeyValue;

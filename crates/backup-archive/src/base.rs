@@ -17,7 +17,7 @@ use crate::sealing::compress;
 use crate::{ArchiveError, Base, Claim, Identities, Objects, Point, Recipients, Result};
 use bytes::{Buf, Bytes};
 use prost::Message;
-use rusd_backup::{Checksum, Export, Progress};
+use rusd_etcd_files::{Checksum, Export, Progress};
 use rusd_storage::engine::Tree;
 use rusd_storage::mvcc::Snapshot;
 use std::cell::Cell;
@@ -409,7 +409,7 @@ fn unpack(name: &str, input: impl Read, scratch: &Scratch<'_>) -> Result<File> {
         }
     }
     let reason = "the snapshot in it does not match its SHA-256";
-    match rusd_backup::verify(&file) {
+    match rusd_etcd_files::verify(&file) {
         Ok(()) => Ok(file),
         Err(error) if error.is_local() => Err(ArchiveError::local(format!(
             "cannot read a temporary file in {}: {error}",

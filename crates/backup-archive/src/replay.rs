@@ -5,7 +5,7 @@ use crate::dating::{Doubt, changes_data};
 use crate::segment::{Compaction, Mark, Segment};
 use crate::write_behind::WriteBehind;
 use crate::{Anchor, ArchiveError, Base, Claim, Guard, Kind, Point, Result, Target};
-use rusd_backup::Image;
+use rusd_etcd_files::Image;
 use rusd_proto::ids::{Index, Term};
 use rusd_state::{Effect, Entry, EntryKind, StateMachine};
 use rusd_storage::engine::{Engine, Tree, WriteBatch};

@@ -8,7 +8,7 @@ use crate::{
     Archive, ArchiveError, Base, Inventory, Kind, LogObject, Objects, Result, Target, Verified,
     Window, segment,
 };
-use rusd_backup::Progress;
+use rusd_etcd_files::Progress;
 
 /// An object whose checksum can be verified without a private key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 #![allow(clippy::unwrap_used, clippy::panic, missing_docs)]
 
 use prost::Message;
-use rusd_archive::segment::{Entry, Mark, Segment};
-use rusd_archive::{
+use rusd_backup_archive::segment::{Entry, Mark, Segment};
+use rusd_backup_archive::{
     Access, ArchiveError, Claim, Kind, Location, Objects, Recipients, Store, Tip, time,
 };
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};

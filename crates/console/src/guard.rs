@@ -3,7 +3,7 @@
 use crate::Response;
 use http::header::{self, HOST, ORIGIN};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode};
-use rusd_gateway::errors;
+use rusd_json::errors;
 use rusd_proto::Code;
 use std::net::IpAddr;
 

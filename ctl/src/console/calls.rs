@@ -160,7 +160,7 @@ mod tests {
         ];
         for (path, json, is_read) in cases {
             let call = Call::at(path).unwrap();
-            let request = rusd_gateway::json::read(call.method.input(), json.as_bytes()).unwrap();
+            let request = rusd_json::json::read(call.method.input(), json.as_bytes()).unwrap();
             assert_eq!((call.is_read)(&request), is_read, "{path} {json}");
         }
     }

@@ -10,7 +10,7 @@ use prost::Message;
 use rusd_console::history::History;
 use rusd_doctor::metrics::Metrics;
 use rusd_doctor::observed::Observer;
-use rusd_gateway::errors::{internal, invalid, refusal};
+use rusd_json::errors::{internal, invalid, refusal};
 use rusd_proto::rusdpb::{DoctorRequest, DoctorResponse, MetricsRequest, MetricsResponse};
 use rusd_proto::{Code, EtcdError};
 use std::cell::RefCell;

@@ -11,8 +11,8 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Frame, Incoming};
 use prost_reflect::MessageDescriptor;
 use rusd_console::{Config, Mode, guard, read_json};
-use rusd_gateway::errors::{self, invalid, refusal};
-use rusd_gateway::{json, json_response};
+use rusd_json::errors::{self, invalid, refusal};
+use rusd_json::{json, json_response};
 use rusd_proto::{Code, EtcdError};
 use serde_json::{Value, json};
 use std::convert::Infallible;
@@ -142,7 +142,7 @@ impl Console {
                 let responses = stream::iter([Ok(first)]).chain(rest);
                 let frames = responses.map(move |it| Ok(Frame::data(line(&of, it))));
                 let body = StreamBody::new(frames).boxed_unsync();
-                return Ok(rusd_gateway::stream_response(body));
+                return Ok(rusd_json::stream_response(body));
             }
             _ => upstream.call(&call, request, token).await?.0,
         };

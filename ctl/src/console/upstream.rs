@@ -7,7 +7,7 @@ use crate::client::{Client, Connection, cause};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use prost::Message;
-use rusd_gateway::errors::{internal, refusal};
+use rusd_json::errors::{internal, refusal};
 use rusd_proto::etcdserverpb::WatchResponse;
 use rusd_proto::{Code, EtcdError};
 use std::cell::{Cell, RefCell};

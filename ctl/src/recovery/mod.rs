@@ -9,7 +9,7 @@ use crate::Result;
 use crate::cli::Settings;
 use bytes::Bytes;
 use clap::{Arg, ArgAction, ArgMatches, ValueHint, value_parser};
-use rusd_archive::{Access, Archive, Identities, Location, Restored, Store, Target, time};
+use rusd_backup_archive::{Access, Archive, Identities, Location, Restored, Store, Target, time};
 use std::ffi::OsString;
 use std::io::{IsTerminal, Write, stderr, stdin, stdout};
 use std::os::unix::ffi::OsStringExt;
@@ -61,8 +61,9 @@ pub fn prefix(args: &ArgMatches) -> Result<Bytes> {
     Ok(prefix.clone().into_vec().into())
 }
 
-pub fn replay(args: &ArgMatches) -> rusd_archive::Result<rusd_archive::Temporary> {
-    let invalid = |text| rusd_archive::ArchiveError::new(rusd_archive::Kind::Settings, text);
+pub fn replay(args: &ArgMatches) -> rusd_backup_archive::Result<rusd_backup_archive::Temporary> {
+    let invalid =
+        |text| rusd_backup_archive::ArchiveError::new(rusd_backup_archive::Kind::Settings, text);
     let target = match args.get_one::<String>("to-time") {
         Some(text) => Target::Time(time::parse(text, time::now_ms()).map_err(invalid)?),
         None => Target::Revision(args.get_one("to-revision").copied().unwrap_or_default()),

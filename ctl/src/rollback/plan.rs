@@ -4,7 +4,7 @@ use super::file::{Entry, Header};
 use super::scan::{Scan, is_compacted};
 use crate::Result;
 use crate::recovery::Cluster;
-use rusd_archive::{KeyRange, Restored};
+use rusd_backup_archive::{KeyRange, Restored};
 use rusd_proto::mvccpb::KeyValue;
 
 fn entry(kv: &KeyValue, live: Option<&KeyValue>, old: Option<&KeyValue>) -> Entry {

@@ -5,7 +5,7 @@ use crate::recovery::Cluster;
 use crate::{Result, text};
 use bytes::Bytes;
 use prost::Message;
-use rusd_archive::KeyRange;
+use rusd_backup_archive::KeyRange;
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::mvccpb::KeyValue;
 use std::collections::VecDeque;

@@ -6,7 +6,7 @@ use crate::snapshot::{NewCluster, SnapshotFile};
 use crate::{Result, mark};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::{Arg, ArgGroup, Command, value_parser};
-use rusd_archive::{
+use rusd_backup_archive::{
     Access, Archive, Identities, KeyChange, Location, Point, Provenance, Removal, Restored, Store,
     Target, Window, time,
 };

@@ -2,7 +2,7 @@
 
 use crate::Result;
 use crate::cli::Args;
-use rusd_archive::Archive;
+use rusd_backup_archive::Archive;
 use rusd_proto::ids::ClusterId;
 use std::num::NonZeroU64;
 

@@ -3,7 +3,7 @@
 use crate::Result;
 use crate::cli::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use rusd_backup::Progress;
+use rusd_etcd_files::Progress;
 use serde_json::Value;
 use std::io::{Write, stdout};
 use std::time::Duration;

@@ -61,7 +61,7 @@ fn revert(args: Args<'_>) -> Result<Option<Done>> {
         let target = args.optional::<String>("target-version");
         let target = target.and_then(|target| target.parse().ok());
         events::info("checking the data directory", &[]);
-        let check = |_: rusd_backup::Progress<'_>| revert.check(target);
+        let check = |_: rusd_etcd_files::Progress<'_>| revert.check(target);
         let checked = with_progress("checking", None, check)?;
         let ((cluster, member), bytes) = (checked.ids(), checked.backend_bytes());
         let needed = Need::of(bytes + checked.tail_bytes(), checked.rewritten_bytes());

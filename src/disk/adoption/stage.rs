@@ -14,7 +14,7 @@ use super::switch::{self, perform};
 use super::{Checked, Failure};
 use crate::disk::incarnation;
 use crate::disk::inherited::Inheritance;
-use rusd_backup::adoption::RaftState;
+use rusd_etcd_files::adoption::RaftState;
 use rusd_proto::ids::{Index, Term};
 use rusd_proto::raftpb::EntryType;
 use rusd_raft::log::{Imported, Truncated, Vote};
@@ -155,7 +155,7 @@ impl Checked {
                 term: truncated.term,
             },
             applied: applied.index,
-            conf: rusd_backup::conf_state(&state.members().configuration()),
+            conf: rusd_etcd_files::conf_state(&state.members().configuration()),
             incarnation,
         };
         let mut log = Log::open_with(LogConfig::new(self.places.staged_log()), Some(compresses))?;

@@ -1,8 +1,8 @@
 //! Why a data directory is not reverted.
 
 use crate::disk::{DataDirError, OfflineError};
-use rusd_backup::BackupError;
-use rusd_backup::rusd_only::RusdOnly;
+use rusd_etcd_files::BackupError;
+use rusd_etcd_files::rusd_only::RusdOnly;
 use std::path::PathBuf;
 use thiserror::Error;
 

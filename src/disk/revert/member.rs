@@ -4,7 +4,7 @@ use super::RevertError;
 use crate::disk::recovery::{Opened, RecoveryError};
 use crate::disk::{DataDir, DiskError, check_may_start, open_storage};
 use prost::Message;
-use rusd_backup::rusd_only::{self, Item};
+use rusd_etcd_files::rusd_only::{self, Item};
 use rusd_messages::mvcc::{CommittedEntry, EntryKind};
 use rusd_messages::{Index, MemberId};
 use rusd_mvcc::offline;

@@ -119,7 +119,7 @@ impl Kept {
 }
 
 fn open(path: &Path) -> io::Result<(File, FileId)> {
-    rusd_held::check(path)?;
+    rusd_held_files::check(path)?;
     let file = OpenOptions::new()
         .read(true)
         .write(true)

@@ -7,7 +7,7 @@ use prost_reflect::{DescriptorPool, MethodDescriptor};
 use rusd_proto::EtcdError;
 use std::sync::LazyLock;
 
-pub use rusd_gateway::json::{read, write};
+pub use rusd_json::json::{read, write};
 
 /// Made on first use: most servers never need it.
 static POOL: LazyLock<Option<DescriptorPool>> =

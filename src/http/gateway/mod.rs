@@ -35,7 +35,7 @@ use percent_encoding::percent_decode_str;
 use replies::{Answer, Replies};
 use requests::{Requests, Text};
 use routes::Route;
-use rusd_gateway::errors::{self, internal, invalid, refusal};
+use rusd_json::errors::{self, internal, invalid, refusal};
 use rusd_proto::{Code, EtcdError};
 use std::sync::Arc;
 use std::time::Instant;

@@ -167,7 +167,7 @@ impl Replies {
         });
         let rest = rest.map(|line| line.unwrap_or_else(|error: Bytes| error));
         let frames = stream::iter([first]).chain(rest).map(Frame::data).map(Ok);
-        rusd_gateway::stream_response(StreamBody::new(frames).boxed_unsync())
+        rusd_json::stream_response(StreamBody::new(frames).boxed_unsync())
     }
 
     /// The next line, or the next part of one.

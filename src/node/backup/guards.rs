@@ -1,7 +1,7 @@
 //! The guards by which the backup gives way to the member: for disk space, for memory, and for compactions.
 
 use crate::process::MemoryUse;
-use rusd_archive::{ArchiveError, Guard};
+use rusd_backup_archive::{ArchiveError, Guard};
 use rusd_messages::MemoryBudget;
 use rusd_storage::engine::Volume;
 use rusd_storage::{ReadAt, ReadView, Views};
@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// Fails before the disk is so full that the checkpoint or the log would have to give way.
 pub(super) fn disk(dir: PathBuf) -> Guard {
     Arc::new(move || {
-        rusd_held::check(&dir).map_err(ArchiveError::local)?;
+        rusd_held_files::check(&dir).map_err(ArchiveError::local)?;
         let volume = Volume::of(&dir).map_err(ArchiveError::local)?;
         let (free, spare) = (volume.free_bytes, volume.temporary_margin_bytes());
         match free >= spare {
@@ -27,7 +27,7 @@ pub(super) fn disk(dir: PathBuf) -> Guard {
 /// Fails if `bytes` more of an archive do not fit beside the member's `dir`.
 pub(super) fn archive(dir: &Path, bytes: u64) -> Result<(), ArchiveError> {
     // The last writes must reach the archive, and this member takes no more.
-    if rusd_held::check(dir).is_err() {
+    if rusd_held_files::check(dir).is_err() {
         return Ok(());
     }
     let volume = Volume::of(dir).map_err(ArchiveError::local)?;

@@ -2,7 +2,7 @@
 
 use super::restore::Result;
 use crate::config::Config;
-use rusd_archive::{Archive, Target};
+use rusd_backup_archive::{Archive, Target};
 use rusd_proto::etcdserverpb::Member;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};

@@ -17,9 +17,12 @@ use crate::disk::{self, DataDir, Disk};
 use crate::peer::{Archives, Peers};
 use placement::Placement;
 pub(super) use presence::has_backup;
-use rusd_archive::plan::Policy;
-use rusd_archive::segment::{Compaction, Entry, Mark, Segment};
-use rusd_archive::{Anchor, ArchiveError, Guard, Provenance, Result, base};
+use rusd_backup::{
+    Config, Lineage, Member, Options, Ports, Reading, Sample, Settings, Surroundings,
+};
+use rusd_backup_archive::plan::Policy;
+use rusd_backup_archive::segment::{Compaction, Entry, Mark, Segment};
+use rusd_backup_archive::{Anchor, ArchiveError, Guard, Provenance, Result, base};
 use rusd_messages::backup::BackUp;
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::mvcc::{Digest, DigestAt, PinState};
@@ -28,9 +31,6 @@ use rusd_messages::{Clock, Index, Port, RaftStatus, Reply, Stop, Tick};
 use rusd_mvcc::Publications;
 use rusd_raft::log::reader::LogReader;
 use rusd_storage::ReadAt;
-use rusd_uploader::{
-    Config, Lineage, Member, Options, Ports, Reading, Sample, Settings, Surroundings,
-};
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -126,7 +126,7 @@ impl Prepared {
             recipients,
             lower_priority: rusd_mvcc::readers::lower_priority,
         };
-        let (ports, orders) = rusd_uploader::start_with(
+        let (ports, orders) = rusd_backup::start_with(
             &threads.timers,
             settings,
             (options, identity),

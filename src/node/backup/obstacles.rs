@@ -2,7 +2,7 @@
 
 use crate::config::{Config, InitialClusterState};
 use prometheus::IntGaugeVec;
-use rusd_archive::Identities;
+use rusd_backup_archive::Identities;
 use rusd_messages::metrics::gauges;
 use rusd_proto::etcdserverpb::Member;
 use std::path::Path;

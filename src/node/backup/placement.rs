@@ -4,7 +4,7 @@ use super::guards;
 use crate::config::Backup;
 use crate::disk::DataDir;
 use prometheus::{Gauge, IntGauge};
-use rusd_archive::Result;
+use rusd_backup_archive::Result;
 use rusd_messages::metrics::{float_gauge, gauge};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
 //! Whether an archive has a backup, for the start gate.
 
-use rusd_archive::{Access, Archive, Identities, Location, Result, Store};
+use rusd_backup_archive::{Access, Archive, Identities, Location, Result, Store};
 use std::path::Path;
 
 /// A directory that does not exist is an empty archive. The uploader creates it.

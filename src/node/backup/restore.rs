@@ -4,11 +4,11 @@ use super::line;
 use super::obstacles::sole_member;
 use crate::config::{Config, StorageEngine};
 use crate::disk::Restoring;
-use rusd_archive::{
+use rusd_backup_archive::{
     Access, Archive, Claim, Descent, Identities, Objects, Point, Provenance, Restored, Store,
     Target, Tie, Tip, time,
 };
-use rusd_backup::refound;
+use rusd_etcd_files::refound;
 use rusd_members::autopilot::{Listing, Owner, RestorePoint};
 use rusd_proto::derived_ids;
 use rusd_proto::etcdserverpb::Member;

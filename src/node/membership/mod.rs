@@ -91,7 +91,7 @@ fn core_config(config: &Config, settings: &AutoMembership) -> autopilot::Config 
         doubts_callers: settings.token.is_empty() && tls::accepts_clients_as_peers(&config.tls),
         archive: config.backup().map(|backup| ArchiveRules {
             restores: backup.restore_if_empty,
-            quiet_ms: rusd_uploader::silence_ms(millis(backup.interval)),
+            quiet_ms: rusd_backup::silence_ms(millis(backup.interval)),
         }),
         election_ms: millis(config.raft.election_timeout),
         timeout_ms: millis(settings.timeout),

@@ -8,7 +8,7 @@ use crate::tls::Connector;
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
 use prost::Message;
-use rusd_backup::BackupError;
+use rusd_etcd_files::BackupError;
 use rusd_messages::lineage::Lineage;
 use rusd_messages::snapshot::{Failure, FailureKind, Outcome};
 use rusd_messages::{Index, MemberId};

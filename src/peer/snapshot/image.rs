@@ -7,7 +7,7 @@ use crate::peer::dial::DialError;
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::{Stream, StreamExt};
 use prost::Message as _;
-use rusd_backup::{BackupError, Image, conf_state, v2_roster};
+use rusd_etcd_files::{BackupError, Image, conf_state, v2_roster};
 use rusd_proto::apply_mode::{ApplyMode, Modes};
 use rusd_proto::raftpb::{Message, MessageType, SnapshotMetadata};
 use rusd_proto::release::Release;

@@ -8,7 +8,7 @@ use crate::peer::responses::{Answer, PeerBody, answer};
 use bytes::Bytes;
 use http::StatusCode;
 use prost::Message;
-use rusd_backup::Export;
+use rusd_etcd_files::Export;
 use rusd_messages::lineage::Lineage;
 use rusd_messages::mvcc::PinState;
 use rusd_messages::reader::{Read, ReaderId, Slice};

@@ -15,7 +15,7 @@ use http::{HeaderValue, Method, StatusCode};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use prost::Message as _;
-use rusd_backup::Export;
+use rusd_etcd_files::Export;
 use rusd_messages::peers::SendSnapshot;
 use rusd_proto::raftpb::{Message, MessageType};
 use std::convert::Infallible;

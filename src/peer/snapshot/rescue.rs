@@ -147,8 +147,8 @@ impl Rescuing<'_> {
         let engine = replacement.engine().clone();
         let (own, least) = (identity.member, damaged.log_begins_after);
         blocking(move || {
-            rusd_backup::verify(&file)?;
-            let conf = rusd_backup::Image::open(&file)?.configuration()?;
+            rusd_etcd_files::verify(&file)?;
+            let conf = rusd_etcd_files::Image::open(&file)?.configuration()?;
             origin
                 .learners
                 .extend(conf.iter().flat_map(|it| &it.learners));

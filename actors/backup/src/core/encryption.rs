@@ -3,7 +3,7 @@
 //! An uploader announces its recipients in a note before it uploads anything for them.
 
 use super::{Activity, Core, State};
-use rusd_archive::{ArchiveError, Kind, Note, Remark, Timeline};
+use rusd_backup_archive::{ArchiveError, Kind, Note, Remark, Timeline};
 
 /// A former uploader with other recipients stops within this many paces. The new base snapshot waits for that.
 const HANDOVER_PACES: u64 = 10;

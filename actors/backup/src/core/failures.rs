@@ -1,6 +1,6 @@
 //! Tracks what fails now, and logs each failure at a bounded rate.
 
-use rusd_archive::{ArchiveError, Kind, Result};
+use rusd_backup_archive::{ArchiveError, Kind, Result};
 use std::collections::BTreeMap;
 use tracing::{info, warn};
 

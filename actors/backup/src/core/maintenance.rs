@@ -3,8 +3,8 @@
 use super::{Activity, Core, SURVEY_INTERVALS, State};
 use crate::brief::Facts;
 use crate::job::{Head, Job, Maintained};
-use rusd_archive::plan::{MERGE_INTERVALS, Policy};
-use rusd_archive::{Catalog, Claim, Intent, Inventory, Piece, Result, Sweep};
+use rusd_backup_archive::plan::{MERGE_INTERVALS, Policy};
+use rusd_backup_archive::{Catalog, Claim, Intent, Inventory, Piece, Result, Sweep};
 use rusd_messages::{MemoryBudget, MemoryLimit};
 use tracing::info;
 

@@ -3,7 +3,7 @@
 //! After a start, a stall, a lag or a change of leader, the member may be applying old entries. Its marks are then
 //! undated, until it reaches an index that was the end of the cluster's log after that event.
 
-use rusd_archive::segment::Mark;
+use rusd_backup_archive::segment::Mark;
 use std::collections::VecDeque;
 
 /// Marks that wait for an upload. At the bound they are thinned to half as many.

@@ -46,9 +46,9 @@ use marks::Marks;
 use proofs::Proofs;
 use reach::Reach;
 use request::Request;
-use rusd_archive::plan::Policy;
-use rusd_archive::segment::Mark;
-use rusd_archive::{Claim, Kind, Tip};
+use rusd_backup_archive::plan::Policy;
+use rusd_backup_archive::segment::Mark;
+use rusd_backup_archive::{Claim, Kind, Tip};
 use state::State;
 use surveys::Surveys;
 

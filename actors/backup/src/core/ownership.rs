@@ -5,7 +5,7 @@ use super::{Activity, Core, SURVEY_INTERVALS};
 use crate::brief::{Facts, News};
 use crate::job::{Head, Job, Verdict};
 use crate::relation::Relation;
-use rusd_archive::{ArchiveError, Claim, Kind, Point, Result, Tip};
+use rusd_backup_archive::{ArchiveError, Claim, Kind, Point, Result, Tip};
 use tracing::{info, warn};
 
 impl Core {

@@ -6,7 +6,7 @@
 
 use super::Core;
 use crate::job::{Proof, Proved};
-use rusd_archive::Result;
+use rusd_backup_archive::Result;
 use tracing::{info, warn};
 
 /// The first proof of a timeline is due after one interval, or this time if that is shorter.

@@ -2,7 +2,7 @@
 //! would look like that of a cluster which stopped earlier.
 
 use super::{Core, State};
-use rusd_archive::Base;
+use rusd_backup_archive::Base;
 
 /// Positions are a timeline and an index.
 #[derive(Default)]

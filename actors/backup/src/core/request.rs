@@ -2,7 +2,7 @@
 //! lists the archive once more.
 
 use super::Core;
-use rusd_archive::{Base, Kind};
+use rusd_backup_archive::{Base, Kind};
 use rusd_messages::backup::{Order, Standing};
 
 /// A request is dropped if nobody has asked about it for this long. So an interrupted command has no later effect.

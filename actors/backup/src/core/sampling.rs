@@ -2,7 +2,7 @@
 
 use super::{Core, Sample};
 use crate::brief::Reading;
-use rusd_archive::segment::Mark;
+use rusd_backup_archive::segment::Mark;
 use tracing::{info, warn};
 
 /// The member has stalled if two samples are further apart than this, or if Raft or a committed entry waits longer.

@@ -3,7 +3,7 @@
 use super::{Activity, Core, SURVEY_INTERVALS, State};
 use crate::brief::Facts;
 use crate::job::Job;
-use rusd_archive::Tip;
+use rusd_backup_archive::Tip;
 
 /// A full survey is due after this many upload intervals for each page of the last one.
 const FULL_INTERVALS_PER_PAGE: u64 = 15;

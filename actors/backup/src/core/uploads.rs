@@ -2,7 +2,7 @@
 
 use super::{Activity, Core, PACE_MS_MAX, SURVEY_INTERVALS, State};
 use crate::job::{Job, Uploaded};
-use rusd_archive::{Result, Shape, Tip};
+use rusd_backup_archive::{Result, Shape, Tip};
 
 impl Core {
     pub(super) fn upload(&mut self) {

@@ -5,8 +5,8 @@ use super::{SEGMENT_ENTRIES_MAX, Worker};
 use crate::brief::Brief;
 use crate::job::{Uploaded, Verdict};
 use crate::relation::Bond;
-use rusd_archive::segment::{Entry, Mark, Segment, last_anchor};
-use rusd_archive::{Claim, Intent, Lister, Result, Tie, Tip};
+use rusd_backup_archive::segment::{Entry, Mark, Segment, last_anchor};
+use rusd_backup_archive::{Claim, Intent, Lister, Result, Tie, Tip};
 
 /// A base snapshot races with the member's segments, so it is tried with this many listings.
 const LISTINGS_MAX: usize = 4;

@@ -4,7 +4,7 @@ use super::Worker;
 use crate::brief::Brief;
 use crate::job::Verdict;
 use crate::relation::Bond;
-use rusd_archive::{
+use rusd_backup_archive::{
     Anchor, Claim, Descent, Intent, Kind, Lines, Lister, Result, Tie, Timeline, Tip,
 };
 

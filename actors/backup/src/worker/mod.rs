@@ -10,8 +10,8 @@ use crate::brief::{Brief, Facts};
 use crate::core::{Sample, Surroundings};
 use crate::job::{Job, Outcome, Uploaded, Verdict};
 use crate::lineage::Lineage;
-use rusd_archive::segment::{self, Entry, Segment, last_anchor};
-use rusd_archive::{
+use rusd_backup_archive::segment::{self, Entry, Segment, last_anchor};
+use rusd_backup_archive::{
     Anchor, ArchiveError, Claim, Guard, Kind, Lister, LogObject, Note, Objects, Provenance,
     Recipients, Remark, Result, Tip, base,
 };

@@ -2,7 +2,7 @@
 
 use super::Worker;
 use crate::job::{Proof, Proved, Verdict};
-use rusd_archive::{
+use rusd_backup_archive::{
     Archive, ArchiveError, Guard, Identities, Kind, Lister, Note, Piece, Remark, Result,
 };
 use std::collections::BTreeMap;

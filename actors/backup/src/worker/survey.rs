@@ -6,7 +6,9 @@ use crate::brief::{Brief, Facts, News, Overview, Reading};
 use crate::job::Head;
 use crate::lineage::Lineage;
 use crate::relation::{Bond, Candidate, Relation, Search};
-use rusd_archive::{Catalog, Claim, Inventory, Lines, Lister, LogObject, Result, Shape, Tie, Tip};
+use rusd_backup_archive::{
+    Catalog, Claim, Inventory, Lines, Lister, LogObject, Result, Shape, Tie, Tip,
+};
 use std::sync::Arc;
 
 /// The timeline that a survey reports, in a listing without the later ones.

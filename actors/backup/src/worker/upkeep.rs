@@ -3,9 +3,11 @@
 use super::Worker;
 use crate::brief::{Brief, Facts};
 use crate::job::Maintained;
-use rusd_archive::base::{Prepared, Written};
-use rusd_archive::plan::Plan;
-use rusd_archive::{ArchiveError, Catalog, Claim, Inventory, Kind, Lister, Piece, Result, segment};
+use rusd_backup_archive::base::{Prepared, Written};
+use rusd_backup_archive::plan::Plan;
+use rusd_backup_archive::{
+    ArchiveError, Catalog, Claim, Inventory, Kind, Lister, Piece, Result, segment,
+};
 use tracing::info;
 
 impl Worker<'_> {

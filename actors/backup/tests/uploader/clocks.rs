@@ -3,7 +3,7 @@
 use crate::cluster::{Cluster, INTERVAL_MS, Node, RETENTION_MS, config, restore};
 use crate::scenarios::{started, timelines};
 use crate::store::{EPOCH_MS, Store};
-use rusd_archive::{Identities, Kind, Target};
+use rusd_backup_archive::{Identities, Kind, Target};
 use std::ops::Range;
 
 const DAY_MS: i64 = 86_400_000;

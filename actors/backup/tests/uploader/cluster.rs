@@ -1,9 +1,13 @@
 //! A committed log with its model, and members that apply it, truncate it and back it up.
 
 use crate::store::{EPOCH_MS, Store};
-use rusd_archive::plan::Policy;
-use rusd_archive::segment::{Compaction, Entry, Mark, Segment};
-use rusd_archive::{
+use rusd_backup::{
+    Brief, Config, Core, Effect, Facts, FormerLog, Job, Lineage, Member, Options, Outcome, Reading,
+    Sample, Surroundings, Worker,
+};
+use rusd_backup_archive::plan::Policy;
+use rusd_backup_archive::segment::{Compaction, Entry, Mark, Segment};
+use rusd_backup_archive::{
     Anchor, Archive, ArchiveError, Guard, Identities, KeyRange, Provenance, Recipients, Restored,
     Result, Target, base,
 };
@@ -13,10 +17,6 @@ use rusd_proto::ids::{Index, RequestId, Term};
 use rusd_state::{EntryKind, StateMachine};
 use rusd_storage::engine::Memory;
 use rusd_storage::{MvccOptions, MvccStore, ReadAt};
-use rusd_uploader::{
-    Brief, Config, Core, Effect, Facts, FormerLog, Job, Lineage, Member, Options, Outcome, Reading,
-    Sample, Surroundings, Worker,
-};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -562,7 +562,7 @@ impl Member for View<'_> {
     fn pin(&self) -> Result<base::Source> {
         let machine = &self.1.machine;
         Ok(base::Source {
-            snapshot: rusd_backup::snapshot_of(machine).unwrap(),
+            snapshot: rusd_etcd_files::snapshot_of(machine).unwrap(),
             digest: machine.digest_at(machine.applied().0).unwrap().by_name(),
             time_ms: self.sample().mark.time_ms,
         })

@@ -4,8 +4,8 @@ use crate::cluster::{Cluster, apply, config, put, restore};
 use crate::store::{EPOCH_MS, Store};
 use age::pq::Identity;
 use age::secrecy::ExposeSecret;
-use rusd_archive::segment::{Entry, write_idle};
-use rusd_archive::{
+use rusd_backup_archive::segment::{Entry, write_idle};
+use rusd_backup_archive::{
     Archive, Claim, Identities, KeyRange, LogObject, Objects, Recipients, Shape, Target,
 };
 use rusd_proto::ids::RequestId;
@@ -287,10 +287,10 @@ fn a_stored_claim_with_a_checksum_and_a_stored_reach_note_are_read() {
         .create("00000001/note/reach-4000-9", "".into())
         .unwrap();
     Claim::read(&store, 1).unwrap();
-    let inventory = rusd_archive::Inventory::new(store.list(None).unwrap());
+    let inventory = rusd_backup_archive::Inventory::new(store.list(None).unwrap());
     let note = inventory.notes(1).next().unwrap();
     assert_eq!(
         (note.time_ms, note.remark),
-        (4_000, rusd_archive::Remark::Reach { index: 9 })
+        (4_000, rusd_backup_archive::Remark::Reach { index: 9 })
     );
 }

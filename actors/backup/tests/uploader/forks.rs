@@ -5,11 +5,11 @@ use crate::scenarios::{failure, started, timelines};
 use crate::simulation::{disturb, heal};
 use crate::store::{EPOCH_MS, Store};
 use crate::trust::{new_key, order};
-use rusd_archive::{
+use rusd_backup::Lineage;
+use rusd_backup_archive::{
     Archive, Claim, Identities, Intent, Kind, Lines, Objects, Removal, Target, Tie,
 };
 use rusd_messages::backup::{Order, Standing};
-use rusd_uploader::Lineage;
 use std::collections::BTreeSet;
 
 pub const TAKE_OVER: Order = Order {
@@ -33,7 +33,7 @@ fn lines(store: &Store) -> Lines {
         .unwrap()
 }
 
-fn plan_removal(store: &Store, timeline: u32) -> rusd_archive::Result<Removal> {
+fn plan_removal(store: &Store, timeline: u32) -> rusd_backup_archive::Result<Removal> {
     Removal::plan(store, &Identities::default(), timeline)
 }
 

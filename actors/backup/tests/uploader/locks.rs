@@ -4,7 +4,7 @@ use crate::cluster::{Cluster, INTERVAL_MS, RETENTION_MS, config, restore};
 use crate::scenarios::{failure, started};
 use crate::store::{EPOCH_MS, Store};
 use bytes::Bytes;
-use rusd_archive::{
+use rusd_backup_archive::{
     Archive, ArchiveError, Base, Fill, Identities, Kind, Listed, Lister, LogObject, Note, Objects,
     Page, Point, Remark, Removal, Result, Shape, Sum, Sweep, Target, Tip,
 };

@@ -4,8 +4,8 @@ use crate::cluster::{Cluster, ETCD, INTERVAL_MS, RETENTION_MS, config, put, rest
 use crate::forks::TAKE_OVER;
 use crate::store::{EPOCH_MS, Store};
 use crate::trust::order;
-use rusd_archive::{Claim, Identities, Intent, Kind, Target, time};
-use rusd_uploader::{Config, Core, Effect, Head, Job, Outcome, Sample};
+use rusd_backup::{Config, Core, Effect, Head, Job, Outcome, Sample};
+use rusd_backup_archive::{Claim, Identities, Intent, Kind, Target, time};
 
 pub fn started(store: &Store, size: u64) -> Cluster<'_> {
     let mut cluster = Cluster::new(store, size, config());

@@ -1,14 +1,14 @@
 //! The real actor and its threads, with a mocked member and a directory.
 
 use crate::cluster::{apply, config, empty_machine, put};
-use rusd_archive::segment::{Entry, Mark, Segment};
-use rusd_archive::{Access, Catalog, Objects, Recipients, Result, Store, base, time};
+use rusd_backup::{Member, Sample, Settings};
+use rusd_backup_archive::segment::{Entry, Mark, Segment};
+use rusd_backup_archive::{Access, Catalog, Objects, Recipients, Result, Store, base, time};
 use rusd_messages::{Clock, Reply, Stop, Tick};
 use rusd_proto::ids::RequestId;
 use rusd_proto::request::encode;
 use rusd_state::StateMachine;
 use rusd_storage::ReadAt;
-use rusd_uploader::{Member, Sample, Settings};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -68,7 +68,7 @@ impl Member for Mock {
 
     fn pin(&self) -> Result<base::Source> {
         Ok(base::Source {
-            snapshot: rusd_backup::snapshot_of(&self.state.lock().unwrap().0).unwrap(),
+            snapshot: rusd_etcd_files::snapshot_of(&self.state.lock().unwrap().0).unwrap(),
             digest: Default::default(),
             time_ms: time::now_ms(),
         })
@@ -100,7 +100,7 @@ fn the_actor_holds_the_log_at_once_and_uploads_what_follows() {
         recipients: Recipients::default(),
         lower_priority: || {},
     };
-    let ports = rusd_uploader::start(&arbiter.handle(), settings, member.clone()).unwrap();
+    let ports = rusd_backup::start(&arbiter.handle(), settings, member.clone()).unwrap();
     assert_eq!(member.hold.load(Ordering::SeqCst), 0);
     let (_sender, pause) = flume::bounded::<()>(0);
     let reaches = |index| {

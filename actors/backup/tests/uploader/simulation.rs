@@ -2,8 +2,8 @@
 
 use crate::cluster::{Cluster, ETCD, INTERVAL_MS, Node, RETENTION_MS, config, restore};
 use crate::store::{EPOCH_MS, Store};
-use rusd_archive::{Archive, Identities, Target, Window};
-use rusd_uploader::{Effect, Job};
+use rusd_backup::{Effect, Job};
+use rusd_backup_archive::{Archive, Identities, Target, Window};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// The most by which a member's clock is ahead.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use rusd_archive::{ArchiveError, Catalog, Fill, Kind, Listed, Objects, Page, Result};
+use rusd_backup_archive::{ArchiveError, Catalog, Fill, Kind, Listed, Objects, Page, Result};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -5,9 +5,9 @@ use crate::forks::forks;
 use crate::scenarios::{failure, started, timelines};
 use crate::store::Store;
 use age::secrecy::ExposeSecret;
-use rusd_archive::{Anchor, Archive, Identities, Kind, Recipients, Target};
+use rusd_backup::{Config, FormerLog, Lineage};
+use rusd_backup_archive::{Anchor, Archive, Identities, Kind, Recipients, Target};
 use rusd_messages::backup::{Order, Standing};
-use rusd_uploader::{Config, FormerLog, Lineage};
 use std::path::{Path, PathBuf};
 
 /// Gives a member an order, and runs the cluster until it has ended.

@@ -21,7 +21,7 @@ pub(super) fn spawn(engines: Arc<EngineDir>, writer: DiskReports) -> io::Result<
     Scrubber::start("checkpoint-scrub", move |stopped| {
         let (mut verified, mut has_news) = (None::<Instant>, false);
         while pause(stopped, LOOK_PAUSE) {
-            if engines.checkpoint().is_none() || rusd_held::check(engines.base()).is_err() {
+            if engines.checkpoint().is_none() || rusd_held_files::check(engines.base()).is_err() {
                 continue;
             }
             if verified.is_none_or(|at| at.elapsed() >= PASS_PAUSE) {

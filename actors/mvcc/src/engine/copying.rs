@@ -7,7 +7,7 @@ use super::thread::Writer;
 use super::{EngineReplaced, Job, Work};
 use crate::metrics::{CHECKPOINT_FAILURES, DEFRAG_INFLIGHT, DEFRAG_SECONDS};
 use crate::readers::priority::lower_priority;
-use rusd_held::Failure;
+use rusd_held_files::Failure;
 use rusd_messages::raft::EnginePersisted;
 use rusd_messages::{Index, fatal};
 use rusd_proto::EtcdError;
@@ -89,7 +89,7 @@ pub(super) struct Proof {
 impl Writer {
     /// Fails while files of this member are missing.
     pub(super) fn check_files(&self) -> std::io::Result<()> {
-        rusd_held::check(&self.engines.engine_dir())
+        rusd_held_files::check(&self.engines.engine_dir())
     }
 
     /// Fails if the disk has too little room for an automatic defragmentation.
@@ -234,7 +234,7 @@ impl Writer {
             return;
         };
         let switch = || self.engines.try_switch(copy.end().0);
-        let retired = match rusd_held::attempt(&self.engines.engine_dir(), switch) {
+        let retired = match rusd_held_files::attempt(&self.engines.engine_dir(), switch) {
             Ok(retired) => retired,
             // This thread must not wait for the files, because a snapshot needs it.
             Err(Failure {
@@ -265,7 +265,7 @@ impl Writer {
 
     /// Undoes a switch that missing files have interrupted, once they have returned.
     pub(super) fn repair_name(&mut self) {
-        match rusd_held::attempt(&self.engines.engine_dir(), || self.engines.name_live()) {
+        match rusd_held_files::attempt(&self.engines.engine_dir(), || self.engines.name_live()) {
             Ok(()) => self.is_misnamed = false,
             Err(failure) if failure.lacked_files => {}
             Err(failure) => fatal("undoing a defragmentation", &failure.error),

@@ -9,7 +9,7 @@
 //! ends with the path, the error and a remedy before raft-engine can panic. Other failures are returned, with the error
 //! number that raft-engine leaves out.
 //!
-//! raft-engine cannot skip a new segment or a delete. Both wait while the member's files are [missing](rusd_held).
+//! raft-engine cannot skip a new segment or a delete. Both wait while the member's files are [missing](rusd_held_files).
 //!
 //! On macOS raft-engine calls `fsync`, which leaves the data in the drive's cache. There the log is synced through a
 //! second descriptor with [`File::sync_data`], which is `F_FULLFSYNC` on Apple's systems.
@@ -18,7 +18,7 @@ use super::LogError;
 use super::segment::{self, SEGMENT_HEADER_BYTES};
 use super::verify::Segment;
 use raft_engine::env::{DefaultFileSystem, FileSystem, Handle, Permission, WriteExt};
-use rusd_held::when_present;
+use rusd_held_files::when_present;
 use rusd_messages::{RaftStatus, fatal};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -146,7 +146,7 @@ impl LogFile {
         }?;
         // raft-engine syncs the directory of a new segment next, and panics if that is missing.
         match self.is_new.swap(false, Ordering::Relaxed) {
-            true => rusd_held::wait(&self.path),
+            true => rusd_held_files::wait(&self.path),
             false => Ok(()),
         }
     }
@@ -165,7 +165,7 @@ impl FileSystem for LogFiles {
             .with_space(|| when_present(path, || numbered(DefaultFileSystem.create(path))));
         let file = LogFile::new(path, file)?;
         file.is_new.store(true, Ordering::Relaxed);
-        when_present(path, || rusd_held::hold(path)).map(|()| file)
+        when_present(path, || rusd_held_files::hold(path)).map(|()| file)
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> Result<LogFile> {
@@ -193,13 +193,13 @@ impl FileSystem for LogFiles {
             return Err(ErrorKind::ReadOnlyFilesystem.into());
         }
         when_present(path.as_ref(), || {
-            rusd_held::release(path.as_ref());
+            rusd_held_files::release(path.as_ref());
             DefaultFileSystem.delete(&path)
         })
     }
 
     fn rename<P: AsRef<Path>>(&self, from: P, to: P) -> Result<()> {
-        rusd_held::wait(to.as_ref())?;
+        rusd_held_files::wait(to.as_ref())?;
         DefaultFileSystem.rename(from, to)
     }
 

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::SystemTime;
 
 use super::crash;
-use rusd_held::check;
+use rusd_held_files::check;
 
 /// A large file is synced whenever so much has been written to it. A sync of the Raft log waits behind the disk's other
 /// work, and a sync of 60 MB delays it by 100 ms.

@@ -56,7 +56,7 @@ impl FrameWriter {
     /// Creates the file, or empties it.
     pub(super) fn create(path: &Path, line: &[u8]) -> io::Result<Self> {
         crash::point()?;
-        rusd_held::check(path)?;
+        rusd_held_files::check(path)?;
         let mut file = File::create(path)?;
         // Its inode may have been that of a longer file.
         crash::syncing(&file);
@@ -70,7 +70,7 @@ impl FrameWriter {
     /// Continues a file at `position`, and discards what follows it.
     pub(super) fn resume(path: &Path, position: Position) -> io::Result<Self> {
         crash::point()?;
-        rusd_held::check(path)?;
+        rusd_held_files::check(path)?;
         let file = OpenOptions::new().append(true).open(path)?;
         file.set_len(position.bytes)?;
         Ok(Self {

@@ -98,7 +98,7 @@ impl Volume {
         spare: fn(Self) -> u64,
     ) -> Result<(), EngineError> {
         const PLACE: &str = "engine directory";
-        let volume = rusd_held::check(path)
+        let volume = rusd_held_files::check(path)
             .and_then(|()| Self::of(path))
             .map_err(|error| EngineError::io(PLACE, path, "measure the free space", &error))?;
         let (free, spare) = (volume.free_bytes, spare(volume));

@@ -16,7 +16,7 @@ use crate::api::services::maintenance::Maintenance;
 use crate::api::{Answers, Api, Caller, Rpc, durations};
 use crate::process::MemoryUse;
 use bytes::Bytes;
-use rusd_backup::{BackupError, Checksum, Export};
+use rusd_etcd_files::{BackupError, Checksum, Export};
 use rusd_messages::mvcc::PinState;
 use rusd_messages::{Overload, Reply};
 use rusd_proto::EtcdError;

@@ -11,7 +11,7 @@ use crate::disk::recovery::{Opened, open_live};
 use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{bytes as bytes_field, message, uint64};
-use rusd_backup::{Export, conf_state, snapshot_of};
+use rusd_etcd_files::{Export, conf_state, snapshot_of};
 use rusd_proto::etcdserverpb::{InternalRaftRequest, Member, PutRequest};
 use rusd_proto::ids::{Index, Term};
 use rusd_proto::membershippb::ClusterVersionSetRequest;

@@ -206,7 +206,7 @@ fn a_stale_members_table_gives_way_to_the_v2_store() {
             etcd.snapshot(&real).backend("db", &stale);
             let content = match v2_store {
                 [] => b"damaged".to_vec(),
-                _ => rusd_backup::wal::snap_file(&export(&applied(v2_store)).description()).1,
+                _ => rusd_etcd_files::wal::snap_file(&export(&applied(v2_store)).description()).1,
             };
             fs::write(file, content).unwrap();
             etcd

@@ -20,7 +20,7 @@ pub(super) fn begin(dir: &Path) -> Result<(), EngineError> {
         .and_then(|_empty| files::sync_dir(dir))
         .map_err(|error| {
             let _left = files::remove_if_there(&dir.join(UNFINISHED))
-                .and(rusd_held::check(dir).and_then(|()| fs::remove_dir(dir)));
+                .and(rusd_held_files::check(dir).and_then(|()| fs::remove_dir(dir)));
             io_error(dir, "create", &error)
         })
 }

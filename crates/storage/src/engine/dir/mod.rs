@@ -122,9 +122,9 @@ fn remove(dir: &Path, engine: &dyn Engine) -> Result<(), EngineError> {
 }
 
 fn hold(dir: &Path, kind: EngineKind) -> io::Result<()> {
-    rusd_held::hold(dir)?;
+    rusd_held_files::hold(dir)?;
     kind.open_file(dir)
-        .map_or(Ok(()), |it| rusd_held::hold(&it))
+        .map_or(Ok(()), |it| rusd_held_files::hold(&it))
 }
 
 fn io_error(path: &Path, action: &str, error: &io::Error) -> EngineError {
@@ -319,7 +319,7 @@ impl EngineDir {
         self.base.join(self.live.lock().name.to_string())
     }
 
-    /// Has the member's [watch](rusd_held::Watch) cover the live engine. It then follows each switch.
+    /// Has the member's [watch](rusd_held_files::Watch) cover the live engine. It then follows each switch.
     pub fn hold_live(&self) -> io::Result<()> {
         hold(&self.engine_dir(), self.options.kind)
     }
@@ -388,15 +388,15 @@ impl EngineDir {
     /// Makes a rewritten engine the live one: persists it, then replaces
     /// `CURRENT`. After power loss one of the two is live, whole.
     pub fn switch(&self, rewrite: Rewrite) -> Result<Retired, EngineError> {
-        self.switch_after(rusd_held::wait, rewrite)
+        self.switch_after(rusd_held_files::wait, rewrite)
     }
 
     /// As [`switch`](Self::switch), but it fails while files are missing. `CURRENT` may then name either engine, so
     /// keep the Raft log until [`name_live`](Self::name_live) succeeds.
     pub fn try_switch(&self, rewrite: Rewrite) -> Result<Retired, EngineError> {
         let dir = rewrite.dir.clone();
-        let switched = self.switch_after(rusd_held::check, rewrite);
-        switched.inspect_err(|_| rusd_held::release(&dir))
+        let switched = self.switch_after(rusd_held_files::check, rewrite);
+        switched.inspect_err(|_| rusd_held_files::release(&dir))
     }
 
     /// Writes the name of the live engine to `CURRENT` again.
@@ -420,7 +420,7 @@ impl EngineDir {
             let live = self.live.lock();
             current::write(&self.base, &rewrite.name).map(|()| live)
         };
-        let mut named = rusd_held::attempt(&self.base, name).or_else(|failure| {
+        let mut named = rusd_held_files::attempt(&self.base, name).or_else(|failure| {
             match failure.lacked_files && find_files(&self.base).is_ok() {
                 true => name(),
                 false => Err(failure.error),
@@ -444,7 +444,7 @@ impl EngineDir {
             },
         );
         let dir = self.base.join(old.name.to_string());
-        rusd_held::release(&dir);
+        rusd_held_files::release(&dir);
         Ok(Retired {
             dir,
             engine: old.engine,
