@@ -4,7 +4,7 @@
 //! answer carries a [`Reply`]. Dropping a `Reply` unanswered gives its caller an error, never a hang.
 //!
 //! ```text
-//!   transport/   port, deferred, reply, receive, probe: how a message travels
+//!   transport/   mailbox, port, deferred, reply, receive, probe: how a message travels
 //!   cells/       what is published instead of asked for, and who writes it
 //!   raft, mvcc, reader, watch, lease, compactor, members, auth, snapshot, peers, backup: messages to each
 //!   common       messages to several
@@ -67,6 +67,7 @@ pub use rusd_proto::ids::{ClusterId, Index, LeaseId, MemberId, RequestId, Term};
 pub use seldom::Seldom;
 pub use timed::Timed;
 pub use transport::deferred::Deferred;
+pub use transport::mailbox::Mailbox;
 pub use transport::pipeline::{Pipeline, Pipelines};
 pub use transport::port::{Delivery, Port, Refused};
 pub use transport::probe::Probe;
