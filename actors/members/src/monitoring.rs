@@ -19,7 +19,7 @@ use tracing::{info, warn};
 /// Starts the monitoring, with the links of [`Prioritizing`].
 pub(crate) struct Monitor {
     pub(crate) outbox: Arc<Outbox>,
-    pub(crate) raft: Option<Port<LeaderCommand>>,
+    pub(crate) raft: Port<LeaderCommand>,
 }
 
 impl actix::Message for Monitor {
@@ -69,7 +69,6 @@ impl Handler<Monitor> for Members {
         links.raft.vitals.appends_paused.wake_on_change(waker());
         links.raft.succession.outpaced.wake_on_change(waker());
         links.raft.succession.leaving.wake_on_change(waker());
-        links.raft.succession.monitored.set(true);
         let core = Health::new(*config);
         self.monitoring = Some(Monitoring {
             core,
@@ -130,8 +129,7 @@ impl Monitoring {
             .transfer
             .as_ref()
             .is_some_and(|it| it.target.is_none());
-        let (successors, fallback) = (self.core.successors(), &links.raft.succession);
-        (self.commands).send(successors, resigns.then_some(term), fallback);
+        (self.commands).send(self.core.successors(), resigns.then_some(term));
         for (cause, had) in before.into_iter().filter(|it| self.core.has(it.0) != it.1) {
             metrics::sick(cause, !had);
             match had {

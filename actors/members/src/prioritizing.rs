@@ -1,7 +1,7 @@
 //! The shell around the core [`Priorities`]: gathers its facts, and performs its effects.
 
 use crate::actor::Members;
-use crate::health::{Health, Move, Reason};
+use crate::health::Health;
 use crate::priority::{Facts, Priorities, PriorityConfig};
 use crate::{metrics, report};
 use rusd_messages::cells::connections::Connections;
@@ -123,15 +123,7 @@ impl Prioritizing {
     fn heard(&mut self, notice: Notice, health: Option<&Health>) {
         // The leader's own health does not count.
         let facts = self.facts(true);
-        let decided = match health {
-            Some(health) => health.hear_notice(notice, &mut self.core, &facts),
-            // A program may start the actor without the monitoring.
-            None => self.core.heard(notice, &facts).map(|target| Move {
-                target: Some(target),
-                reason: Reason::Priority,
-                estimates_ms: (None, None),
-            }),
-        };
+        let decided = health.and_then(|it| it.hear_notice(notice, &mut self.core, &facts));
         if let Some(target) = decided
             .inspect(report::leader_move)
             .and_then(|it| it.target)

@@ -97,13 +97,8 @@ impl Started {
     }
 
     /// Has it exchange health reports, and hand over when it is sick. Call it after [`prioritize`](Self::prioritize).
-    pub fn monitor(&self, outbox: Arc<Outbox>) {
-        self.address.do_send(Monitor { outbox, raft: None });
-    }
-
-    /// As [`monitor`](Self::monitor), with a port for its commands to Raft. Returns the port for the shutdown.
+    /// Returns the port for the shutdown.
     pub fn monitor_with(&self, outbox: Arc<Outbox>, raft: Port<LeaderCommand>) -> Port<HandOver> {
-        let raft = Some(raft);
         self.address.do_send(Monitor { outbox, raft });
         Port::new("members_hand_over", 1, &self.address)
     }

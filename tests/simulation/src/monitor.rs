@@ -18,9 +18,7 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// From now on, Raft steps down only when it is told to.
-    pub fn start(config: PriorityConfig, status: &RaftStatus) -> Self {
-        status.succession.monitored.set(true);
+    pub fn start(config: PriorityConfig) -> Self {
         Self {
             core: Health::new(config),
             reports: Reports::new(),

@@ -73,11 +73,10 @@ fn a_shutdown_hands_over_by_a_message_and_by_the_released_cell() {
         let (raft, (transfer, transfers)) = (Arc::<RaftStatus>::default(), Port::probe(1));
         let started = leader(&arbiter, raft.clone(), transfer);
         let ((reply, outcome), (command, commands)) = (Reply::channel(), Port::probe(1));
+        let port = started.monitor_with(Arc::default(), command);
         if is_linked {
-            let port = started.monitor_with(Arc::default(), command);
             port.tell(HandOver::new(reply)).unwrap();
         } else {
-            started.monitor(Arc::default());
             raft.succession.request_handover(reply);
         }
         started.ports.tick.deliver(Tick { now_ms: 1 }).unwrap();
@@ -86,10 +85,7 @@ fn a_shutdown_hands_over_by_a_message_and_by_the_released_cell() {
         assert_eq!(transfer.target, PEER);
         transfer.reply.send(Ok(()));
         assert_eq!(outcome.wait(), Ok(Ok(())));
-        match is_linked {
-            true => assert_eq!(commands.all(), [LeaderCommand::Successors(vec![PEER])]),
-            false => assert_eq!(raft.succession.successors.get(), [PEER]),
-        }
+        assert_eq!(commands.all(), [LeaderCommand::Successors(vec![PEER])]);
         arbiter.stop();
     }
 }

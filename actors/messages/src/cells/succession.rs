@@ -1,11 +1,10 @@
 //! The facts around a voluntary change of leader. The members actor decides, and Raft acts.
 //!
-//! Their commands are [messages](crate::leadership). `leaving`, `request` and `resigned` are the fallback for a program
-//! that does not link those ports.
+//! Their commands are [messages](crate::leadership). `leaving` and `request` are the fallback for a program
+//! that does not link the port of `HandOver`.
 
 use super::peer_health::MemberList;
 use super::vitals::Flag;
-use crate::leadership::LeaderCommand;
 use crate::{Index, Reply, Term};
 use rusd_proto::EtcdError;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,17 +15,14 @@ type Outcome = Reply<Result<(), EtcdError>>;
 /// See the module.
 #[derive(Debug, Default)]
 pub struct Succession {
-    /// The members actor decides. A program may embed Raft without it. Writer: the members actor, once.
-    pub monitored: Flag,
     /// This leader's write is stalled, while a quorum of the others syncs in time. Writer: Raft.
     pub outpaced: Flag,
     /// A request of [`request_handover`](Self::request_handover) is waiting.
     pub leaving: Flag,
-    /// Who should take over from this leader, the best last. Writer: Raft, at each [`LeaderCommand::Successors`].
+    /// Who should take over from this leader, the best last. Writer: Raft, at each `LeaderCommand::Successors`.
     /// Automatic membership reads it too.
     pub successors: MemberList,
     request: Mutex<Option<Outcome>>,
-    resigned: AtomicU64,
     /// Writer: Raft. It is no message, because it belongs to a `RoleChanged`, which is released and cannot grow.
     handover: Mutex<(Term, Index)>,
     /// Writer: Raft.
@@ -48,24 +44,6 @@ impl Succession {
     pub fn take_request(&self) -> Option<Outcome> {
         self.leaving.set(false);
         locked(&self.request).take()
-    }
-
-    /// Has the effect of [`LeaderCommand::Resign`].
-    pub fn resign(&self, term: Term) {
-        self.resigned.store(term.0, Ordering::Relaxed);
-    }
-
-    /// Whether that was called for `term`.
-    pub fn must_resign(&self, term: Term) -> bool {
-        self.resigned.load(Ordering::Relaxed) == term.0
-    }
-
-    /// Gives Raft a command without a port.
-    pub fn store_command(&self, command: LeaderCommand) {
-        match command {
-            LeaderCommand::Resign(term) => self.resign(term),
-            LeaderCommand::Successors(ranked) => self.successors.set(ranked),
-        }
     }
 
     /// Publishes that this member has left `term` by a handover. Raft does so before it announces its new role.

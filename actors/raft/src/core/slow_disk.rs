@@ -130,19 +130,6 @@ impl Core {
         self.write_age_ms() >= self.config.election_ms
     }
 
-    /// Whether this leader steps down now. Only in a program without the members actor does Raft decide that.
-    pub(super) fn must_resign(&self, is_full: bool) -> bool {
-        let succession = &self.status.succession;
-        if succession.monitored.get() {
-            let term = self.gate.standing().term;
-            return self.resigns_in == Some(term) || succession.must_resign(term);
-        }
-        is_full && !self.gate.is_transferring()
-            || succession.outpaced.get()
-            || self.disk_hangs() && !self.disk.applies_early
-            || self.write_age_ms() >= self.config.request_timeout_ms()
-    }
-
     /// Publishes whether this leader's disk hangs while a quorum keeps up without it. Call it once per heartbeat.
     pub(super) fn check_outpaced(&mut self) {
         let (now_ms, limit_ms) = (self.now_ms, self.config.election_ms / 2);

@@ -55,7 +55,7 @@ impl Core {
             self.gate.mind_the_disk(hangs || is_full);
             self.gate.set_paused(is_full);
             self.check_outpaced();
-            if self.gate.leads() && self.must_resign(is_full) {
+            if self.gate.leads() && self.resigns_in == Some(self.gate.standing().term) {
                 self.gate
                     .step_down(&self.status.succession.successors.get());
             }

@@ -278,11 +278,6 @@ impl Gate {
         self.is_paused
     }
 
-    /// Whether this leader is transferring leadership.
-    pub(crate) fn is_transferring(&self) -> bool {
-        self.raft().lead_transferee.is_some()
-    }
-
     /// Bytes that this leader has appended and not committed. raft-rs keeps the last count after a leader steps down.
     pub(crate) fn uncommitted_bytes(&self) -> usize {
         match self.leads() {

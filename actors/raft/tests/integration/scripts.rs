@@ -484,8 +484,9 @@ impl World {
                         .peer_announced(MemberId(member(name)), announced.unwrap_or_default());
                 }
             }
-            "monitored" => {
-                self.status.succession.monitored.set(true);
+            "resign" => {
+                let term = self.status.term();
+                self.core().command(LeaderCommand::Resign(term));
             }
             "successors" => {
                 let ranked = std::iter::from_fn(|| args.next_pos()).map(|it| MemberId(member(it)));

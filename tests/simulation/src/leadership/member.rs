@@ -124,7 +124,7 @@ impl Member {
             at,
             clock: LocalClock::start(0, &mut world.random),
             incarnation: vetting.incarnation,
-            health: Monitor::start(config, &status),
+            health: Monitor::start(config),
             status,
             raft,
             log,

@@ -10,7 +10,7 @@ use rusd_members::health::{Facts, Move};
 use rusd_members::priority::PriorityConfig;
 use rusd_messages::cells::capabilities::Capability;
 use rusd_messages::health::Report;
-use rusd_messages::{MemberId, RaftStatus, Term};
+use rusd_messages::{MemberId, Term};
 use rusd_proto::etcdserverpb::AlarmType;
 
 /// The least time between two ticks.
@@ -30,14 +30,14 @@ pub struct Monitoring {
 }
 
 impl Monitoring {
-    pub fn start(member: MemberId, status: &RaftStatus) -> Self {
+    pub fn start(member: MemberId) -> Self {
         let config = PriorityConfig {
             member,
             priority: 0,
             interval_ms: ELECTION_MS,
         };
         Self {
-            monitor: Monitor::start(config, status),
+            monitor: Monitor::start(config),
             ticked_ms: 0,
             due_ms: u64::MAX,
             vitals: (false, false),

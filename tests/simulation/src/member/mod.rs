@@ -139,7 +139,7 @@ impl Process {
             compactor: Compactor::start(host),
             snapshots: Snapshots::start(&status),
             members: Members::start(identity),
-            monitoring: health::Monitoring::start(disks.id, &status),
+            monitoring: health::Monitoring::start(disks.id),
             peers: Peers::default(),
             api: Api::default(),
             status,

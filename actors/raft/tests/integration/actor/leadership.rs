@@ -98,24 +98,17 @@ fn the_successor_is_announced_before_the_reply_to_a_handover() {
 }
 
 #[test]
-fn a_leader_resigns_by_a_message_and_by_the_released_cell() {
-    for is_linked in [true, false] {
-        with_voter(|node| {
-            let cell = &node.status.succession;
-            cell.monitored.set(true);
-            let now_ms = node.win_term_2();
-            let ranked = LeaderCommand::Successors(vec![PEER]);
-            for command in [ranked, LeaderCommand::Resign(Term(2))] {
-                match is_linked {
-                    true => node.commands.tell(command).unwrap(),
-                    false => cell.store_command(command),
-                }
-            }
-            node.tick(now_ms + 100);
-            node.await_leader(None, || {});
-            assert_eq!(cell.successors.get(), [PEER]);
-        });
-    }
+fn a_leader_resigns_by_a_message() {
+    with_voter(|node| {
+        let now_ms = node.win_term_2();
+        let ranked = LeaderCommand::Successors(vec![PEER]);
+        for command in [ranked, LeaderCommand::Resign(Term(2))] {
+            node.commands.tell(command).unwrap();
+        }
+        node.tick(now_ms + 100);
+        node.await_leader(None, || {});
+        assert_eq!(node.status.succession.successors.get(), [PEER]);
+    });
 }
 
 #[test]
