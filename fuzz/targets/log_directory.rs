@@ -6,10 +6,11 @@
 
 use super::{Case, Outcome, Target};
 use raft::{GetEntriesContext, Storage};
-use rusd_messages::{ClusterId, Index, MemberId, RaftStatus};
+use rusd_messages::lineage::Lineage;
+use rusd_messages::{ClusterId, Index, MemberId};
 use rusd_proto::etcdserverpb::Member;
 use rusd_raft::log::{Append, LogTail, Truncated, Vote, segment};
-use rusd_raft::{Bootstrap, Core, CoreConfig, Identity, Log, LogConfig, LogError};
+use rusd_raft::{Bootstrap, Core, CoreConfig, Identity, Log, LogConfig, LogError, StartError};
 use std::fs;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
@@ -268,10 +269,10 @@ fn run_here(parts: &[Vec<u8>]) -> Outcome {
         return Outcome::Refused;
     };
     assert_eq!(identity, bootstrap().identity);
-    let tail = log.into_tail();
+    let (lineage, tail) = (log.lineage().unwrap(), log.into_tail());
     check_state(&tail, WHOLE.whole_records(&files));
     let applied = Index(tail.truncated().index.max(tail.vote().commit));
-    let core = Core::new(core_config(applied), tail, Arc::new(RaftStatus::default())).unwrap();
+    let core = new_core(applied, (tail, lineage)).unwrap();
     core.check();
     Outcome::Accepted
 }
@@ -332,8 +333,8 @@ fn check_state(tail: &LogTail, whole: usize) {
 }
 
 /// A core that goes on from `applied`.
-pub fn core_config(applied: Index) -> CoreConfig {
-    CoreConfig {
+pub fn new_core(applied: Index, log: (LogTail, Lineage)) -> Result<Core, StartError> {
+    let config = CoreConfig {
         member: MEMBER,
         applied,
         heartbeat_ms: 100,
@@ -344,5 +345,6 @@ pub fn core_config(applied: Index) -> CoreConfig {
         incarnation: 1,
         catch_up_entries: 5_000,
         priority_requests: false,
-    }
+    };
+    Core::for_server(config, log, Arc::default(), Default::default(), false, 0)
 }

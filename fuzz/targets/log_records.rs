@@ -5,16 +5,16 @@
 //! record, entries, and the small state beside them.
 
 use super::log_directory::{
-    MEMBER, append, bootstrap, config, core_config, in_a_new_thread, records_of, refused,
+    MEMBER, append, bootstrap, config, in_a_new_thread, new_core, records_of, refused,
 };
 use super::{Case, Outcome, Target};
 use raft::{GetEntriesContext, Storage};
-use rusd_messages::{Index, RaftStatus};
+use rusd_messages::Index;
+use rusd_raft::Log;
 use rusd_raft::log::{Append, Truncated, Vote, segment};
-use rusd_raft::{Core, Log};
 use std::fs;
 use std::path::Path;
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
 /// See the module.
 pub const TARGET: Target = Target {
@@ -143,6 +143,10 @@ fn run_here(parts: &[Vec<u8>]) -> Outcome {
     if log.identity().is_none() {
         return Outcome::Refused;
     }
+    let lineage = match log.lineage() {
+        Ok(lineage) => lineage,
+        Err(error) => return refused(&error),
+    };
     let tail = log.into_tail();
     let (first, last) = (tail.truncated().index + 1, tail.last());
     if first <= last {
@@ -152,8 +156,7 @@ fn run_here(parts: &[Vec<u8>]) -> Outcome {
             return Outcome::Refused;
         }
     }
-    let status = Arc::new(RaftStatus::default());
-    match Core::new(core_config(Index(applied)), tail, status) {
+    match new_core(Index(applied), (tail, lineage)) {
         Ok(core) => {
             core.check();
             Outcome::Accepted

@@ -9,7 +9,7 @@ use proc_macro2::{Spacing, TokenTree};
 const CELLS: &[(&str, &str, &str)] = &[
     ("actors/messages/src/cells/raft_status.rs", "RaftStatus",
      "term leader committed applied reads_are_local is_learner log_hold retained_bytes_max unpersisted_bytes \
-      unpersisted_bytes_max purge_bytes_max is_stopping leader_move joined conflict fork elected leader_lost synced \
+      unpersisted_bytes_max purge_bytes_max is_stopping leader_move joined fork elected leader_lost synced \
       ticked writing applying lease_expiry apply_load succession vetted vitals"),
     ("actors/messages/src/cells/vitals.rs", "Vitals",
      "short_of_space appends_paused space snapshot_refused overrun relaying syncs compresses_log peers_short \

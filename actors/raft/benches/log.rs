@@ -8,6 +8,7 @@ use bytes::Bytes;
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use raft::eraftpb::Entry;
 use rusd_messages::mvcc::{Apply, EntryKind};
+use rusd_messages::participation::Ruling;
 use rusd_messages::raft::{Applied, ConfApplied, Propose};
 use rusd_messages::{ClusterId, Delivery, Index, MemberId, Port, RaftStatus, Reply, RequestId};
 use rusd_proto::etcdserverpb::{InternalRaftRequest, Member, PutRequest};
@@ -55,7 +56,13 @@ fn new_core(log: Log) -> Core {
         catch_up_entries: 5_000,
         priority_requests: false,
     };
-    Core::new(config, log.into_tail(), Arc::new(RaftStatus::default())).unwrap()
+    let (log, status) = (
+        (log.into_tail(), Default::default()),
+        Arc::new(RaftStatus::default()),
+    );
+    let mut core = Core::for_server(config, log, status, Default::default(), false, 0).unwrap();
+    core.ruled(Ruling::Admitted);
+    core
 }
 
 fn put(id: RequestId) -> Bytes {

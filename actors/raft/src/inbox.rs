@@ -37,7 +37,7 @@ receive! { ticking Raft:
         raft.input(0, context, |core| core.conf_applied(settled.index, settled.rejected));
     };
     EnginePersisted => |raft, persisted, context| raft.input(0, context, |core| core.engine_persisted(persisted));
-    OfferSnapshot => |raft, offer, context| raft.input(0, context, |core| core.offer_snapshot(offer));
+    OfferSnapshot => |raft, offer, context| raft.take(PeerInput::Snapshot(offer, Box::default()), context);
     SnapshotInstalled => |raft, done, context| raft.input(0, context, |core| core.snapshot_installed(done.reply));
     TransferLeader => |raft, transfer, context| {
         let transfer = raft.transfers.intercept(transfer);

@@ -58,7 +58,7 @@ impl Raft {
         let now_ms = self.peers.clock.map(|clock| clock.now_ms());
         let sender = sender.unwrap_or((MemberId(step.message.from), Incarnation::default()));
         self.input(bytes, context, |core| match wire::received(step.message) {
-            Some(message) => core.step_from(message, sender, now_ms),
+            Some(message) => core.step(message, sender, now_ms),
             None => core.refuse(Refusal::Type),
         });
     }
@@ -72,7 +72,7 @@ impl Raft {
                 self.input(0, context, |core| reply.send(core.judge(&seen)))
             }
             PeerInput::Snapshot(offer, source) => {
-                self.input(0, context, |core| core.offer_snapshot_from(offer, &source))
+                self.input(0, context, |core| core.offer_snapshot(offer, &source))
             }
             PeerInput::Lineage(reply) => self.input(0, context, |core| reply.send(core.lineage())),
             PeerInput::Event(member, event) => self.peer_event(member, event, context),

@@ -158,7 +158,7 @@ impl Started {
         )
     }
 
-    /// A port for the rulings of the members actor: see [`Core::await_admission`].
+    /// A port for the rulings of the members actor: see [`Core::ruled`].
     pub fn rulings(&self) -> Port<Ruling> {
         Port::new("raft_ruling", limits::CONTROL_QUEUE, &self.address)
     }
@@ -171,7 +171,7 @@ impl Started {
             .deferring(commands, 1)
     }
 
-    /// A port for a transport that names the process behind each input: see [`Core::enable_vetting`].
+    /// A port for a transport that names the process behind each input.
     pub fn peer_inputs(&self) -> Port<PeerInput> {
         Port::new("raft_step", limits::STEP_QUEUE, &self.address)
     }

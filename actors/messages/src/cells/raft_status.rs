@@ -47,8 +47,6 @@ pub struct RaftStatus {
     leader_move: Mutex<Option<LeaderMove>>,
     /// Writer: the node, once.
     joined: OnceLock<Index>,
-    /// A leader whose log contradicts a committed entry, or 0. Writer: Raft, if it verifies no peers.
-    conflict: AtomicU64,
     /// The evidence of the fork for which this member stops. Writer: Raft, once.
     fork: OnceLock<String>,
     /// When a leader was elected last. Writer: Raft.
@@ -219,21 +217,6 @@ impl RaftStatus {
     /// Publishes it, once.
     pub fn set_joined(&self, index: Index) {
         self.joined.get_or_init(|| index);
-    }
-
-    /// Publishes that the log of `leader` contradicts an entry that this member has committed.
-    pub fn set_conflict(&self, leader: MemberId) {
-        self.conflict.store(leader.0, Ordering::Relaxed);
-    }
-
-    /// Whether that was published of `peer` since the last call.
-    pub fn take_conflict(&self, peer: MemberId) -> bool {
-        let relaxed = Ordering::Relaxed;
-        peer.0 != 0
-            && self
-                .conflict
-                .compare_exchange(peer.0, 0, relaxed, relaxed)
-                .is_ok()
     }
 
     /// Why this member may have writes that its cluster lacks. Raft records it when it is told to stop for good.

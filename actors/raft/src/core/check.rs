@@ -131,7 +131,8 @@ mod tests {
             catch_up_entries: 5_000,
             priority_requests: false,
         };
-        Core::new(config, tail, Arc::new(RaftStatus::default())).unwrap()
+        let (log, status) = ((tail, Default::default()), Arc::new(RaftStatus::default()));
+        Core::for_server(config, log, status, Default::default(), false, 0).unwrap()
     }
 
     #[test]

@@ -1,13 +1,9 @@
-//! Settings of the core, how the server builds it, and why it may refuse to start.
+//! Settings of the core, and why it may refuse to start.
 
-use super::Core;
-use crate::log::{Conf, LogTail, WAY_OUT};
-use crate::vetting::VettingConfig;
+use crate::log::{Conf, WAY_OUT};
 use raft::eraftpb::ConfState;
-use rusd_messages::lineage::Lineage;
-use rusd_messages::{Index, MemberId, RaftStatus};
+use rusd_messages::{Index, MemberId};
 use rusd_proto::etcdserverpb::Member;
-use std::sync::Arc;
 use thiserror::Error;
 
 /// Settings of the core.
@@ -52,30 +48,6 @@ impl CoreConfig {
             return logged.clone();
         }
         conf_of(self.applied, &self.members)
-    }
-}
-
-impl Core {
-    /// The core as the server runs it. The simulators build theirs here too, so they get each new setting.
-    ///
-    /// The caller has the duties that [`Core::await_admission`], [`Core::enable_early_apply`] and
-    /// [`Core::enable_vetting`] name. With `has_promised`, an earlier process may have promised not to vote.
-    pub fn for_server(
-        config: CoreConfig,
-        (tail, lineage): (LogTail, Lineage),
-        status: Arc<RaftStatus>,
-        vetting: VettingConfig,
-        has_promised: bool,
-        now_ms: u64,
-    ) -> Result<Self, StartError> {
-        let mut core = Self::new(config, tail, status)?;
-        core.await_admission();
-        core.enable_early_apply();
-        core.enable_vetting(vetting, lineage, now_ms);
-        if has_promised {
-            core.inherit_promise(now_ms);
-        }
-        Ok(core)
     }
 }
 

@@ -5,7 +5,6 @@ use crate::gate::{Ready, Standing};
 use crate::limits;
 use crate::log::Append;
 use crate::log::tail::size_of;
-use crate::vetting::Vetting;
 use raft::eraftpb::{Entry, Message, MessageType};
 use rusd_messages::{Index, MemberId, Role, RoleChanged, Term};
 
@@ -283,7 +282,7 @@ impl Core {
             append.truncate = Some(truncated);
             append.must_sync = true;
         }
-        self.unstored_lineage = self.vetting.as_mut().and_then(Vetting::take_unstored);
+        self.unstored_lineage = self.vetting.take_unstored();
         if self.unstored_lineage.is_some() {
             self.publish_vetting();
         }

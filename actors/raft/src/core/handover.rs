@@ -84,7 +84,7 @@ impl Core {
                 // As this member's own: the new leader may be their sender, and refuses a message from itself.
                 self.gate.propose(message.take_entries().into(), false);
             } else {
-                self.step(message);
+                self.step_raft(message);
             }
         }
     }

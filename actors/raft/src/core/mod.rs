@@ -60,6 +60,7 @@ mod waiting;
 use crate::gate::{Gate, Refusal, Standing};
 use crate::limits;
 use crate::log::{Append, LogTail, ReadyNumber, Truncated, Vote};
+use crate::vetting::{Vetting, VettingConfig};
 use applying::Applying;
 use forwarded::Forwarded;
 use kept_log::KeptLog;
@@ -68,6 +69,7 @@ use raft::Storage;
 use raft::eraftpb::Message;
 use read_lease::ReadLease;
 use reads::Reads;
+use rusd_messages::lineage::Lineage;
 use rusd_messages::mvcc::Apply;
 use rusd_messages::raft::{
     EnginePersisted, IsInSync, Propose, ProposeChange, ReadIndex, TransferLeader,
@@ -163,9 +165,9 @@ pub struct Core {
     was_removed: bool,
     awaits_admission: bool,
     lost: Option<LostData>,
-    vetting: Option<crate::vetting::Vetting>,
+    vetting: Vetting,
     /// It belongs to the last append batch.
-    unstored_lineage: Option<rusd_messages::lineage::Lineage>,
+    unstored_lineage: Option<Lineage>,
 }
 
 impl std::fmt::Debug for Core {
@@ -179,23 +181,25 @@ impl std::fmt::Debug for Core {
 }
 
 impl Core {
-    /// A member that goes on from `tail`, which it checks against what the engine has applied.
-    pub fn new(
+    /// A member that continues from its stored log, which it checks against what the engine has applied. With
+    /// `has_promised`, an earlier process may have promised not to vote.
+    ///
+    /// It ignores its peers and starts no election until [`Core::ruled`] admits it. The caller must store
+    /// [`Core::take_lineage`] in the record of each append batch, and no applied state beyond [`RaftStatus::synced`].
+    pub fn for_server(
         config: CoreConfig,
-        tail: LogTail,
+        (tail, lineage): (LogTail, Lineage),
         status: Arc<RaftStatus>,
+        vetting: VettingConfig,
+        has_promised: bool,
+        now_ms: u64,
     ) -> Result<Self, StartError> {
         check_start(config.applied, &tail)?;
-        let applied = config.applied;
-        let last = tail.last();
+        let (applied, last) = (config.applied, tail.last());
         let gate = Gate::new(&config, tail)?;
-        let vote = gate.log().vote();
-        let standing = gate.standing();
-        status.set_committed(Index(vote.commit));
-        status.set_applied(applied);
-        status.set_leadership(Term(vote.term), None);
-        status.set_reads_are_local(false);
-        Ok(Self {
+        let (vote, standing) = (gate.log().vote(), gate.standing());
+        let mut core = Self {
+            vetting: Vetting::new(config.member, config.election_ms, vetting, lineage, now_ms),
             reads: Reads::new(config.member, config.incarnation),
             lease: ReadLease::default(),
             applying: Applying::new(applied, limits::Scaled::default()),
@@ -237,11 +241,24 @@ impl Core {
             stopping: false,
             stopped: None,
             was_removed: false,
-            awaits_admission: false,
+            awaits_admission: true,
             lost: None,
-            vetting: None,
             unstored_lineage: None,
-        })
+        };
+        core.begin(has_promised.then_some(now_ms));
+        Ok(core)
+    }
+
+    /// Publishes the stored state. A promise of the previous process is kept from `promised_ms` on.
+    fn begin(&mut self, promised_ms: Option<u64>) {
+        self.status.set_committed(Index(self.vote.commit));
+        self.status.set_applied(self.applied);
+        self.status.set_leadership(Term(self.vote.term), None);
+        self.report_synced();
+        self.reconcile_lineage();
+        if let Some(now_ms) = promised_ms {
+            self.gate.promise.extend(now_ms, limits::PROMISE_MS_MAX);
+        }
     }
 
     /// Shrinks the bounds on proposals, batches, cached entries and the retained log for a process with this limit.
@@ -337,8 +354,8 @@ impl Core {
         self.reads.hurry();
     }
 
-    /// A message of another member.
-    pub fn step(&mut self, mut message: Message) {
+    /// Gives raft-rs a message whose sender is verified, unless it must wait or be dropped.
+    fn step_raft(&mut self, mut message: Message) {
         if self.is_passive() || self.lost.is_some() {
             return;
         }
@@ -359,10 +376,6 @@ impl Core {
                 Some(unheld) => message = unheld,
                 None => return,
             }
-        }
-        if self.vetting.is_none() && self.gate.contradicts_commit(&message) {
-            self.status.set_conflict(MemberId(message.from));
-            return self.refuse(Refusal::Index);
         }
         if is_bound {
             message.term = 0;

@@ -5,12 +5,6 @@ use crate::log::state::removal_note;
 use rusd_messages::participation::Ruling;
 
 impl Core {
-    /// Ignores the messages of other members and starts no election until [`Ruling::Admitted`] arrives. Committed
-    /// entries are still applied.
-    pub fn await_admission(&mut self) {
-        self.awaits_admission = true;
-    }
-
     /// Obeys a ruling of the members actor.
     pub fn ruled(&mut self, ruling: Ruling) {
         match ruling {

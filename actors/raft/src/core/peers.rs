@@ -1,8 +1,9 @@
-//! Connects [`Vetting`] to Raft: gives it Raft's state, and carries out its decisions.
+//! Connects [`vetting`](crate::vetting) to Raft: gives it Raft's state, and carries out its decisions.
 
+use super::snapshot::Install;
 use super::{Core, LostData};
 use crate::gate::{Refusal, is_misaddressed};
-use crate::vetting::{Action, Facts, Vetting, VettingConfig};
+use crate::vetting::{Action, Facts};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use rusd_messages::lineage::{Admission, Lineage};
 use rusd_messages::raft::OfferSnapshot;
@@ -32,16 +33,13 @@ fn needs_to_count(kind: MessageType) -> bool {
 }
 
 impl Core {
-    /// Turns on the verification of peers. `lineage` is the stored one. From now on, use [`Core::step_from`] and
-    /// [`Core::offer_snapshot_from`], and store [`Core::take_lineage`] in the same record as each append batch.
-    pub fn enable_vetting(&mut self, config: VettingConfig, lineage: Lineage, now_ms: u64) {
-        let (member, committed) = (self.config.member, lineage.committed());
-        let mut vetting = Vetting::new(member, self.config.election_ms, config, lineage, now_ms);
+    /// Drops the stored admissions whose entries the log has lost, and records what is committed.
+    pub(super) fn reconcile_lineage(&mut self) {
+        let committed = self.vetting.lineage().committed();
         let truncated = self.gate.log().truncated().index;
-        vetting.retain(|it| {
+        self.vetting.retain(|it| {
             it.index <= committed.0.max(truncated) || self.gate.term_at(it.index) == Some(it.term)
         });
-        self.vetting = Some(vetting);
         self.follow_commit();
         self.publish_vetting();
     }
@@ -53,10 +51,7 @@ impl Core {
 
     /// The lineage for a member that has fetched a snapshot.
     pub fn lineage(&self) -> Lineage {
-        self.vetting
-            .as_ref()
-            .map(|it| it.lineage().clone())
-            .unwrap_or_default()
+        self.vetting.lineage().clone()
     }
 
     /// Decides whether a process speaks for its member.
@@ -78,11 +73,8 @@ impl Core {
             is_connected: self.gate.is_connected(seen.member),
             acknowledged_by_others: self.acknowledged_without(seen.member),
         };
-        let Some(vetting) = &mut self.vetting else {
-            return Judgement::Accepted;
-        };
-        vetting.keep_peers(|it| self.gate.knows(it));
-        let (judgement, action) = vetting.judge(seen, &facts);
+        self.vetting.keep_peers(|it| self.gate.knows(it));
+        let (judgement, action) = self.vetting.judge(seen, &facts);
         match action {
             Some(Action::Admit) => self.append_admission(seen),
             Some(Action::StepDown) => {
@@ -130,20 +122,17 @@ impl Core {
             ..Entry::default()
         };
         self.gate.propose(vec![entry], false);
-        if let Some(vetting) = self
-            .vetting
-            .as_mut()
-            .filter(|_| self.gate.last().0 == index)
-        {
+        if self.gate.last().0 == index {
             tracing::info!("remote-peer-id" = %seen.member, %process, index, "admitting a process of a member");
-            vetting.appended(Admission::new(term, index, member.id, process));
+            self.vetting
+                .appended(Admission::new(term, index, member.id, process));
             self.gate.forget_progress(seen.member);
             self.lease.forget_promise(seen.member);
         }
     }
 
-    /// As [`Core::step`] for a message from a known process, or as [`Core::step_at`] with `now_ms`.
-    pub fn step_from(
+    /// A message from a process of another member. Only read leases need `now_ms`, the time of its arrival.
+    pub fn step(
         &mut self,
         mut message: Message,
         (member, sender): (MemberId, Incarnation),
@@ -161,11 +150,9 @@ impl Core {
         let admissions: Vec<_> = entries.filter_map(admission_in).collect();
         match now_ms {
             Some(now_ms) => self.step_at(message, now_ms),
-            None => self.step(message),
+            None => self.step_raft(message),
         }
-        let Some(vetting) = &mut self.vetting else {
-            return;
-        };
+        let vetting = &mut self.vetting;
         let is_pending = |it: &Admission| it.index > committed.0;
         if is_append
             && admissions
@@ -191,9 +178,7 @@ impl Core {
         member: MemberId,
         sender: Incarnation,
     ) -> Result<(), Refusal> {
-        let Some(vetting) = &mut self.vetting else {
-            return Ok(());
-        };
+        let vetting = &mut self.vetting;
         let (kind, from) = (message.get_msg_type(), MemberId(message.from));
         if !vetting.hears(member, sender, self.now_ms) {
             return Err(Refusal::Stale);
@@ -230,30 +215,29 @@ impl Core {
         Ok(())
     }
 
-    /// As [`Core::offer_snapshot`], with the lineage of the sender. This member stops if the snapshot provably lacks an
-    /// entry that it has committed. Otherwise the new lineage is durable before the reply.
-    pub fn offer_snapshot_from(&mut self, offer: OfferSnapshot, source: &Lineage) {
+    /// Says whether a staged snapshot is to be installed. If so, this member stalls until it is, and the new lineage is
+    /// durable before the reply. `source` is the lineage of the sender. This member stops if the snapshot provably
+    /// lacks an entry that it has committed.
+    pub fn offer_snapshot(&mut self, offer: OfferSnapshot, source: &Lineage) {
         self.follow_commit();
-        let (index, committed) = (offer.index, self.gate.committed());
-        let is_needed = self.install.is_none() && self.needs(&offer);
-        if let Some(vetting) = self.vetting.as_mut().filter(|_| is_needed) {
-            if !vetting.adopt(source, index, offer.term) {
-                offer.reply.send(false);
-                return self.stop_for(Some(format!(
-                    "this member has committed entries through {committed}, but the leader's snapshot at entry \
-                     {index} lacks some of them, as after a restore of older volumes"
-                )));
-            }
-            self.store_lineage();
+        if self.install.is_some() || !self.needs(&offer) {
+            return offer.reply.send(false);
         }
-        self.offer_snapshot(offer);
+        let (index, committed) = (offer.index, self.gate.committed());
+        if !self.vetting.adopt(source, index, offer.term) {
+            offer.reply.send(false);
+            return self.stop_for(Some(format!(
+                "this member has committed entries through {committed}, but the leader's snapshot at entry \
+                 {index} lacks some of them, as after a restore of older volumes"
+            )));
+        }
+        self.store_lineage();
+        self.install = Some(Install::Draining(offer));
     }
 
     /// Records what has been committed since the last call.
     pub(super) fn follow_commit(&mut self) {
-        let (Some(vetting), gate) = (&mut self.vetting, &self.gate) else {
-            return;
-        };
+        let (vetting, gate) = (&mut self.vetting, &self.gate);
         let committed = gate.committed();
         if committed > vetting.lineage().committed() {
             let term = gate.standing().term;
@@ -281,16 +265,14 @@ impl Core {
     }
 
     pub(super) fn address_messages(&mut self) {
-        if let Some(vetting) = &self.vetting {
-            self.gate.address(|it| vetting.addressee(it));
-        }
+        self.gate.address(|it| self.vetting.addressee(it));
     }
 
     pub(super) fn publish_vetting(&mut self) {
-        if let Some(vetting) = &self.vetting {
-            self.gate
-                .set_excluded(!vetting.counts(self.config.member, self.gate.committed()));
-            self.status.vetted.set(vetting.decisions(self.now_ms));
-        }
+        let counts = self
+            .vetting
+            .counts(self.config.member, self.gate.committed());
+        self.gate.set_excluded(!counts);
+        self.status.vetted.set(self.vetting.decisions(self.now_ms));
     }
 }

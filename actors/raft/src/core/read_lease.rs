@@ -89,14 +89,9 @@ impl ReadLease {
 
 impl Core {
     /// Makes this member hold a read lease as leader, and promise not to vote as follower. Both need
-    /// [`Core::step_at`]. The caller must see to it that a restart after a crash calls [`Core::inherit_promise`].
+    /// the time of each [`Core::step`]. The start after a crash must be told that this process has promised.
     pub fn enable_read_lease(&mut self) {
         self.lease.is_enabled = true;
-    }
-
-    /// Keeps any promise that the previous process made before `now_ms`.
-    pub fn inherit_promise(&mut self, now_ms: u64) {
-        self.gate.promise.extend(now_ms, limits::PROMISE_MS_MAX);
     }
 
     /// Records whether a member has announced support for read leases on its current connection. The promises of a
@@ -109,14 +104,14 @@ impl Core {
         }
     }
 
-    /// As [`Core::step`], with a reading of the clock that was taken after the message arrived. The time of the last
+    /// Steps raft-rs, and gives or counts a promise. `now_ms` was read after the message arrived. The time of the last
     /// tick would not do: after a pause of the process, a promise counted from it could expire at once.
-    pub fn step_at(&mut self, message: Message, now_ms: u64) {
+    pub(super) fn step_at(&mut self, message: Message, now_ms: u64) {
         let (kind, from, term) = (message.get_msg_type(), message.from, message.term);
         let (sent_ms, promise_ms) = (message.index, message.reject_hint);
         let counts = self.lease.is_enabled && sent_ms > 0 && self.gate.hears(&message);
         self.gate.promise.advance(now_ms);
-        self.step(message);
+        self.step_raft(message);
         if !counts || self.is_passive() {
             return;
         }

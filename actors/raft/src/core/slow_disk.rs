@@ -21,7 +21,6 @@ const UNSYNCED_READIES_MAX: u64 = 1 << 17;
 /// See the module.
 #[derive(Default)]
 pub(super) struct SlowDisk {
-    applies_early: bool,
     write_began_ms: u64,
     last_write_ms: u64,
     /// The highest commit index that the leader has sent. It may lie beyond this member's log.
@@ -53,25 +52,16 @@ fn is_ack(message: &Message) -> bool {
 }
 
 impl Core {
-    /// Applies committed entries before they are synced here. The caller must then store no applied state beyond
-    /// [`RaftStatus::synced`](rusd_messages::RaftStatus::synced).
-    pub fn enable_early_apply(&mut self) {
-        self.disk.applies_early = true;
-        self.report_synced();
-    }
-
     /// Tells raft-rs and the engine writer how far they may go.
     pub(super) fn report_synced(&mut self) {
-        if self.disk.applies_early {
-            let synced = self.applying.synced_through();
-            self.status.synced.set(synced);
-            self.gate.applied(self.applied.min(synced));
-        }
+        let synced = self.applying.synced_through();
+        self.status.synced.set(synced);
+        self.gate.applied(self.applied.min(synced));
     }
 
     /// Queues the committed entries that raft-rs holds back. Call it when raft-rs has no ready.
     pub(super) fn apply_early(&mut self) {
-        if self.disk.applies_early && self.in_flight.is_some() {
+        if self.in_flight.is_some() {
             let committed = self.gate.committed();
             let change = self.gate.membership().next_change();
             let through = change.map_or(committed, |it| committed.min(Index(it.0 - 1)));
@@ -92,7 +82,7 @@ impl Core {
     }
 
     pub(super) fn is_disk_slow(&self) -> bool {
-        self.disk.applies_early && self.write_ms() >= SLOW_WRITE_MS && self.is_writing()
+        self.write_ms() >= SLOW_WRITE_MS && self.is_writing()
     }
 
     /// Adds to `now` what the leader may learn of `held` before the sync: rejections, and a receipt.

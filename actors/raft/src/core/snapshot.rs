@@ -26,15 +26,6 @@ pub(super) enum Install {
 }
 
 impl Core {
-    /// Says whether a staged snapshot is to be installed. If so, this member stands still until it is.
-    pub fn offer_snapshot(&mut self, offer: OfferSnapshot) {
-        if self.install.is_none() && self.needs(&offer) {
-            self.install = Some(Install::Draining(offer));
-        } else {
-            offer.reply.send(false);
-        }
-    }
-
     /// A log that has the snapshot's last entry may have acknowledged later ones, and gets there by itself.
     pub(super) fn needs(&self, offer: &OfferSnapshot) -> bool {
         let members = || offer.members.iter();

@@ -21,7 +21,7 @@ use rusd_messages::{
 use rusd_messages::{Stop, Tick};
 use rusd_proto::etcdserverpb::{InternalRaftRequest, PutRequest};
 use rusd_proto::{ApplyReply, ApplyResult, EtcdError, request};
-use rusd_raft::{Bootstrap, Core, CoreConfig, Links, Log, LogConfig, Ports, RaftConfig, start};
+use rusd_raft::{Bootstrap, Links, Log, LogConfig, Ports, RaftConfig, start};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,20 +55,9 @@ impl Node {
             log.bootstrap(bootstrap).unwrap();
         }
         let status = Arc::new(RaftStatus::default());
-        let config = CoreConfig {
-            member: MEMBER,
-            applied: Index(applied),
-            heartbeat_ms: 100,
-            election_ms: 1_000,
-            pre_vote: true,
-            initial_election_tick_advance: true,
-            members: Vec::new(),
-            incarnation: 7,
-            catch_up_entries: 5_000,
-            priority_requests: false,
-        };
-        let writer = log.writer();
-        let core = Core::new(config, log.into_tail(), status.clone()).unwrap();
+        let (writer, lineage) = (log.writer(), log.lineage().unwrap());
+        let log = (log.into_tail(), lineage);
+        let core = admitted_core(core_config(applied, 7), log, status.clone(), None).unwrap();
         let arbiter = Arbiter::new();
         let (apply, apply_probe) = Port::probe(1_000);
         let (role_changed, roles) = Port::probe(1_000);

@@ -1,16 +1,58 @@
-//! What the tests of the log share.
+//! What the tests share.
 #![allow(dead_code)]
 
 use raft::eraftpb::Entry;
 use raft::{GetEntriesContext, Storage};
-use rusd_messages::{ClusterId, MemberId};
+use rusd_messages::lineage::Lineage;
+use rusd_messages::participation::Ruling;
+use rusd_messages::{ClusterId, Index, MemberId, RaftStatus};
+use rusd_proto::Incarnation;
 use rusd_proto::etcdserverpb::Member;
 use rusd_raft::log::{Append, LogTail, Vote};
-use rusd_raft::{Bootstrap, Identity, Log, LogConfig};
+use rusd_raft::vetting::VettingConfig;
+use rusd_raft::{Bootstrap, Core, CoreConfig, Identity, Log, LogConfig, StartError};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 pub const MEMBER: MemberId = MemberId(0xa1);
+
+/// The one process of each peer.
+pub const PEER_PROCESS: Incarnation = Incarnation {
+    number: 1,
+    mark: Incarnation::ADMISSION_MARK,
+};
+
+/// The default settings of a server. `incarnation` tells its starts apart.
+pub fn core_config(applied: u64, incarnation: u64) -> CoreConfig {
+    CoreConfig {
+        member: MEMBER,
+        applied: Index(applied),
+        heartbeat_ms: 100,
+        election_ms: 1_000,
+        pre_vote: true,
+        initial_election_tick_advance: true,
+        members: Vec::new(),
+        incarnation,
+        catch_up_entries: 5_000,
+        priority_requests: false,
+    }
+}
+
+/// A core that the members actor has admitted.
+pub fn admitted_core(
+    config: CoreConfig,
+    log: (LogTail, Lineage),
+    status: Arc<RaftStatus>,
+    promised_ms: Option<u64>,
+) -> Result<Core, StartError> {
+    let mut vetting = VettingConfig::default();
+    vetting.previous = Some(PEER_PROCESS);
+    let now_ms = promised_ms.unwrap_or(0);
+    let mut core = Core::for_server(config, log, status, vetting, promised_ms.is_some(), now_ms)?;
+    core.ruled(Ruling::Admitted);
+    Ok(core)
+}
 
 pub fn bootstrap() -> Bootstrap {
     let member = Member {

@@ -2,6 +2,7 @@
 //! core.
 
 use raft::eraftpb::{Entry, EntryType};
+use rusd_messages::lineage::Lineage;
 use rusd_proto::conf_change;
 use rusd_proto::etcdserverpb::Member;
 use rusd_raft::LogError;
@@ -16,6 +17,7 @@ pub struct Disk {
     pub vote: Vote,
     pub conf: Conf,
     pub truncated: Truncated,
+    pub lineage: Lineage,
 }
 
 impl Disk {
@@ -76,16 +78,17 @@ impl SharedDisk {
     }
 
     /// What a process finds at its start.
-    pub fn tail(&self) -> LogTail {
+    pub fn open(&self) -> (LogTail, Lineage) {
         let disk = self.lock().clone();
         let last = disk.last();
-        LogTail::new(
+        let tail = LogTail::new(
             Box::new(self.clone()),
             disk.vote,
             disk.conf,
             disk.truncated,
             last,
-        )
+        );
+        (tail, disk.lineage)
     }
 }
 

@@ -5,6 +5,7 @@
 mod flow;
 mod processes;
 
+use crate::common::{PEER_PROCESS, admitted_core, core_config};
 use crate::disk;
 
 use disk::SharedDisk;
@@ -18,7 +19,7 @@ use rusd_proto::etcdserverpb::{InternalRaftRequest, Member, PutRequest};
 use rusd_proto::{EtcdError, request};
 use rusd_raft::core::Effect;
 use rusd_raft::log::Truncated;
-use rusd_raft::{Core, CoreConfig, Refusal, limits};
+use rusd_raft::{Core, Refusal, limits};
 use std::sync::Arc;
 
 const ME: u64 = 0xa1;
@@ -38,21 +39,10 @@ impl Node {
     }
 
     fn on(disk: SharedDisk, applied: Index, incarnation: u64) -> Self {
-        let config = CoreConfig {
-            member: MemberId(ME),
-            applied,
-            heartbeat_ms: 100,
-            election_ms: 1_000,
-            pre_vote: true,
-            initial_election_tick_advance: true,
-            members: Vec::new(),
-            incarnation,
-            catch_up_entries: 5_000,
-            priority_requests: false,
-        };
+        let config = core_config(applied.0, incarnation);
         let status = Arc::new(RaftStatus::default());
         let mut node = Self {
-            core: Core::new(config, disk.tail(), status.clone()).unwrap(),
+            core: admitted_core(config, disk.open(), status.clone(), None).unwrap(),
             status,
             disk,
             applies: true,
@@ -93,8 +83,14 @@ impl Node {
         self.core.applied(last.index);
     }
 
+    /// Steps the core without driving it.
+    fn receive(&mut self, message: Message) {
+        let sender = (MemberId(message.from), PEER_PROCESS);
+        self.core.step(message, sender, None);
+    }
+
     fn step(&mut self, message: Message) -> Vec<Message> {
-        self.core.step(message);
+        self.receive(message);
         self.settle()
     }
 
@@ -518,7 +514,7 @@ fn a_follower_is_not_sent_what_it_has_acknowledged() {
 fn what_promises_nothing_does_not_wait_for_the_disk() {
     let mut follower = Node::new(&[ME, 0xa2, 0xa3], 1);
     follower.step(append(4, 1, 0, 4));
-    follower.core.step(append(5, 1, 0, 4));
+    follower.receive(append(5, 1, 0, 4));
     let mut effects = Vec::new();
     follower.core.drive(&mut effects);
     assert!(matches!(effects[..], [Effect::Append(_)]), "{effects:?}");
@@ -529,9 +525,7 @@ fn what_promises_nothing_does_not_wait_for_the_disk() {
         reply: Reply::ignored(),
     });
     let _read = follower.read();
-    follower
-        .core
-        .step(message(MessageType::MsgHeartbeat, 0xa2, 2));
+    follower.receive(message(MessageType::MsgHeartbeat, 0xa2, 2));
     effects.clear();
     follower.core.drive(&mut effects);
     let mut sent = Vec::new();
@@ -648,7 +642,7 @@ fn committed_entries_that_find_the_queue_full_are_applied_from_the_log() {
 #[test]
 fn a_follower_is_backlogged_until_its_disk_takes_the_entries() {
     let mut follower = small_node();
-    follower.core.step(append(4, 2, 1 << 20, 3));
+    follower.receive(append(4, 2, 1 << 20, 3));
     assert!(follower.core.is_backlogged());
     follower.settle();
     assert!(!follower.core.is_backlogged());

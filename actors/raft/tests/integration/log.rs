@@ -7,12 +7,11 @@ use common::*;
 use raft::Storage;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use rusd_messages::{ClusterId, Index, RaftStatus};
-use rusd_raft::log::{Append, Conf, Truncated, segment};
-use rusd_raft::{Core, CoreConfig, Identity, Log, LogConfig, LogError, StartError};
+use rusd_messages::ClusterId;
+use rusd_raft::log::{Append, Conf, LogTail, Truncated, segment};
+use rusd_raft::{Identity, Log, LogConfig, LogError, StartError};
 use std::fs;
 use std::path::Path;
-use std::sync::Arc;
 
 #[test]
 fn a_new_log_begins_as_etcds_does() {
@@ -464,23 +463,13 @@ fn a_log_whose_newest_segments_are_gone_does_not_start_below_the_engine() {
     fs::remove_file(segments(dir.path()).last().unwrap()).unwrap();
     let tail = Log::open(LogConfig::new(dir.path())).unwrap().into_tail();
     assert!(tail.last() < last);
-    let error = Core::new(core_config(last), tail, Arc::new(RaftStatus::default())).unwrap_err();
+    let error = start_error(last, tail);
     assert!(matches!(error, StartError::LostEntries { .. }), "{error}");
 }
 
-fn core_config(applied: u64) -> CoreConfig {
-    CoreConfig {
-        member: MEMBER,
-        applied: Index(applied),
-        heartbeat_ms: 100,
-        election_ms: 1_000,
-        pre_vote: true,
-        initial_election_tick_advance: true,
-        members: Vec::new(),
-        incarnation: 1,
-        catch_up_entries: 5_000,
-        priority_requests: false,
-    }
+fn start_error(applied: u64, tail: LogTail) -> StartError {
+    let log = (tail, Default::default());
+    admitted_core(core_config(applied, 1), log, Default::default(), None).unwrap_err()
 }
 
 #[test]
@@ -523,7 +512,7 @@ fn truncation_removes_segments_and_survives_restarts() {
     assert_eq!(read(&tail, 992).len(), 10);
     assert_eq!(tail.term(991).unwrap(), 2);
 
-    let error = Core::new(core_config(500), tail, Arc::new(RaftStatus::default())).unwrap_err();
+    let error = start_error(500, tail);
     assert!(
         matches!(
             error,

@@ -2,6 +2,7 @@
 //! answer, every member of the log is applied once and in order, and nothing acknowledged is ever lost.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use crate::common::{admitted_core, core_config};
 use crate::disk;
 
 use bytes::Bytes;
@@ -9,12 +10,12 @@ use disk::SharedDisk;
 use proptest::prelude::*;
 use rusd_messages::mvcc::{Apply, EntryKind};
 use rusd_messages::raft::{EnginePersisted, Propose};
-use rusd_messages::{Index, MemberId, Pending, RaftStatus, Reply, RequestId};
+use rusd_messages::{Index, MemberId, Pending, Reply, RequestId};
 use rusd_proto::etcdserverpb::InternalRaftRequest;
 use rusd_proto::{ApplyReply, ApplyResult, request};
+use rusd_raft::Core;
 use rusd_raft::core::Effect;
 use rusd_raft::log::{Append, segment};
-use rusd_raft::{Core, CoreConfig};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -88,19 +89,7 @@ impl World {
     }
 
     fn start(disk: &SharedDisk, applied: u64) -> Core {
-        let config = CoreConfig {
-            member: ME,
-            applied: Index(applied),
-            heartbeat_ms: 100,
-            election_ms: 1_000,
-            pre_vote: true,
-            initial_election_tick_advance: true,
-            members: Vec::new(),
-            incarnation: 1,
-            catch_up_entries: 5_000,
-            priority_requests: false,
-        };
-        Core::new(config, disk.tail(), Arc::new(RaftStatus::default())).unwrap()
+        admitted_core(core_config(applied, 1), disk.open(), Arc::default(), None).unwrap()
     }
 
     fn take(&mut self, step: &Step) {

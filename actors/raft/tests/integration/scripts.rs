@@ -1,6 +1,7 @@
 //! Golden scripts on the core: each command is an input, the output is every effect and every answer.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use crate::common::{PEER_PROCESS, admitted_core, core_config};
 use crate::disk;
 use crate::show::{ranges, show_append, show_apply, show_message};
 
@@ -33,6 +34,7 @@ struct World {
     members: Vec<Member>,
     incarnation: u64,
     votes_at_once: bool,
+    has_promised: bool,
     /// How far the clock is ahead of the last tick.
     paused_ms: u64,
     refusals: Refusals,
@@ -90,18 +92,21 @@ impl World {
         self.status = Arc::new(RaftStatus::default());
         self.refusals = Refusals::default();
         let config = CoreConfig {
-            member: MemberId(ME),
-            applied: Index(applied),
-            heartbeat_ms: 100,
-            election_ms: 1_000,
             pre_vote: !self.votes_at_once,
-            initial_election_tick_advance: true,
             members: self.members.clone(),
-            incarnation: self.incarnation,
-            catch_up_entries: 5_000,
             priority_requests: priority,
+            ..core_config(applied, self.incarnation)
         };
-        self.core = Some(Core::new(config, self.disk.tail(), self.status.clone())?);
+        let (status, promised_ms) = (
+            self.status.clone(),
+            self.has_promised.then_some(self.now_ms),
+        );
+        self.core = Some(admitted_core(
+            config,
+            self.disk.open(),
+            status,
+            promised_ms,
+        )?);
         Ok(())
     }
 
@@ -300,7 +305,8 @@ impl World {
         }
         message.set_entries(entries.into());
         let now_ms = self.now_ms + self.paused_ms;
-        self.core().step_at(message, now_ms);
+        let sender = (MemberId(message.from), PEER_PROCESS);
+        self.core().step(message, sender, Some(now_ms));
         Ok(())
     }
 }
@@ -389,6 +395,7 @@ impl World {
         let mut args = command.consume_args();
         let members = args.take_key("members").map(|names| names.split(','));
         self.members = members.into_iter().flatten().map(voter).collect();
+        self.has_promised = args.take_key("promised").is_some();
         // A new cluster, with this member a1.
         if command.name == "start" {
             let voters = args.take_key("voters").unwrap_or("a1");
@@ -471,9 +478,8 @@ impl World {
     }
 
     fn extension_input(&mut self, command: &Command) -> Result<(), Box<dyn Error>> {
-        let (mut args, now_ms) = (command.consume_args(), self.now_ms);
+        let mut args = command.consume_args();
         match command.name.as_str() {
-            "early-apply" => self.core().enable_early_apply(),
             "refused" => self
                 .core()
                 .connection_refused(MemberId(member(args.next_pos().unwrap()))),
@@ -497,7 +503,6 @@ impl World {
                 self.status.vitals.appends_paused.set(kind == "pause-log");
             }
             "enable-lease" => self.core().enable_read_lease(),
-            "inherit-promise" => self.core().inherit_promise(now_ms),
             "announces" => {
                 for name in std::iter::from_fn(|| args.next_pos()) {
                     self.core()

@@ -304,7 +304,7 @@ impl Process {
         if self.staged.is_none() {
             let ((reply, response), members) = (Reply::channel(), state.published.members.clone());
             let (index, term) = (state.applied(), state.term());
-            self.raft.offer_snapshot_from(
+            self.raft.offer_snapshot(
                 OfferSnapshot {
                     index,
                     term,

@@ -42,7 +42,7 @@ impl Process {
             {
                 message.reject_hint = 0;
             }
-            self.raft.step_from(message, (member, sender), None);
+            self.raft.step(message, (member, sender), None);
         }
     }
 }

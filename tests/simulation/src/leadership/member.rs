@@ -153,7 +153,7 @@ impl Member {
                 self.log.write(append);
                 self.raft.persisted(ready);
             }
-            Input::Raft(sender, message) => self.raft.step_from(*message, sender, None),
+            Input::Raft(sender, message) => self.raft.step(*message, sender, None),
             Input::Report(from, report) => {
                 if self.health.hear(from, report, now_ms) {
                     self.health_due_ms = 0;

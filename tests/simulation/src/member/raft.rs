@@ -102,7 +102,7 @@ impl Process {
         let is_unasked = !self.raft.driving && is_early(&message, core.next_tick_ms());
         self.raft.unasked = is_unasked.then(|| core.counts());
         match message {
-            Message::Step(sender, message) => core.step_from(*message, sender, Some(arrived_ms)),
+            Message::Step(sender, message) => core.step(*message, sender, Some(arrived_ms)),
             Message::Sighting(seen, reply) => {
                 let judgement = core.judge(&seen);
                 consensus::judged(seen.member, judgement);
@@ -123,7 +123,7 @@ impl Process {
                 target,
                 reply: Reply::ignored(),
             }),
-            Message::OfferSnapshot(offer, source) => core.offer_snapshot_from(offer, &source),
+            Message::OfferSnapshot(offer, source) => core.offer_snapshot(offer, &source),
             Message::SnapshotInstalled(reply) => core.snapshot_installed(reply),
             Message::SnapshotSent(member, arrived) => core.snapshot_sent(member, arrived),
             Message::Tick(now_ms) => core.tick(now_ms),

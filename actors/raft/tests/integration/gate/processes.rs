@@ -1,19 +1,14 @@
 //! Which processes of a member a leader listens to.
 
 use super::*;
-use rusd_messages::lineage::{Admission, Lineage};
+use rusd_messages::lineage::Admission;
 use rusd_messages::vetting::{Contact, Judgement, Process, Sighting};
-use rusd_proto::Incarnation;
 
 #[test]
 fn a_relayed_proposal_of_an_admitted_member_is_dropped() {
-    let mut leader = Node::new(&[ME, 0xa2, 0xa3], 1);
-    let (number, mark) = (1, Incarnation::ADMISSION_MARK);
-    let (admitted, mut lineage) = (Incarnation { number, mark }, Lineage::default());
-    lineage.admissions = vec![Admission::new(1, 3, 0xa3, admitted)];
-    let mut config = rusd_raft::vetting::VettingConfig::default();
-    config.previous = Some(admitted);
-    leader.core.enable_vetting(config, lineage, 0);
+    let (disk, admitted) = (SharedDisk::founded(vec![ME, 0xa2, 0xa3]), PEER_PROCESS);
+    disk.lock().lineage.admissions = vec![Admission::new(1, 3, 0xa3, admitted)];
+    let mut leader = Node::on(disk, Index(0), 1);
     leader.lead(&[0xa2]);
     let mut process = Process::default();
     process.incarnation = Some(admitted);
@@ -27,7 +22,7 @@ fn a_relayed_proposal_of_an_admitted_member_is_dropped() {
         proposal.mut_entries().push_default().data = put(before, 1);
         leader
             .core
-            .step_from(proposal, (MemberId(sender), admitted), None);
+            .step(proposal, (MemberId(sender), admitted), None);
         leader.settle();
         let last = leader.disk.lock().last();
         assert_eq!(last - before, appended, "of {from:x} through {sender:x}");
