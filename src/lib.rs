@@ -10,7 +10,6 @@
 pub mod api;
 pub mod audit;
 mod client;
-mod compatibility;
 pub mod config;
 pub mod discovery;
 pub mod disk;
@@ -28,6 +27,4 @@ pub mod rpc;
 pub mod server;
 pub mod tls;
 
-pub use api::observe::traces;
-pub use compatibility::{cli, data_dir, gauges, store};
 pub use rusd_storage as storage;

@@ -17,7 +17,6 @@ pub(crate) mod backup;
 mod bootstrap;
 mod clock;
 mod disk_monitor;
-mod embedded;
 mod graph;
 mod initial_root;
 mod membership;
@@ -98,27 +97,6 @@ pub enum NodeError {
     /// An actor stopped while the member started.
     #[error("the member stopped while it started")]
     Stopped,
-    // `Node::start` returns the variants below in place of `Disk`.
-    /// The Raft log cannot be opened.
-    #[error(transparent)]
-    Log(#[from] rusd_raft::LogError),
-    /// The storage has data, but the log is empty.
-    #[error("{}", DiskError::LostLog { store: store.clone(), log: log.clone() })]
-    LostLog {
-        /// The directory of the storage.
-        store: std::path::PathBuf,
-        /// The directory of the log.
-        log: std::path::PathBuf,
-    },
-    /// The storage engine failed.
-    #[error(transparent)]
-    Engine(#[from] rusd_storage::engine::EngineError),
-    /// The storage cannot be opened or rebuilt.
-    #[error(transparent)]
-    Store(#[from] crate::compatibility::store::StoreError),
-    /// The configuration is not valid.
-    #[error(transparent)]
-    Config(#[from] crate::config::ConfigError),
 }
 
 impl NodeError {
@@ -149,8 +127,6 @@ pub struct Node {
     intent: rusd_state::intent::IntentView,
     /// Dropping it ends the clock.
     _clock: (Arc<()>, flume::Sender<()>),
-    /// Runs the tasks of a member that [`Node::start`] started.
-    _runtime: Option<embedded::OwnRuntime>,
 }
 
 impl Node {
@@ -223,7 +199,6 @@ impl Node {
             monitor,
             intent,
             _clock: ticking,
-            _runtime: None,
         })
     }
 

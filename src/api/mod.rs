@@ -67,7 +67,7 @@ pub(crate) mod timeouts;
 #[doc(hidden)] // Public for its tests only.
 pub use admit::fairness;
 pub(crate) use observe::usage;
-pub use observe::{durations, metrics, slow};
+pub use observe::{durations, metrics, slow, traces};
 pub(crate) use services::insight;
 pub(crate) use services::membership::Steering;
 pub use services::{
@@ -117,8 +117,7 @@ pub struct Api {
 
 impl Api {
     /// Over what requests share.
-    pub fn new(mut context: Context) -> Self {
-        context.guard.connect(&context.proposer, context.clock);
+    pub fn new(context: Context) -> Self {
         let memory = rusd_messages::MemoryBudget::of_process();
         Self {
             write_gate: fairness::Gate::new(context.raft.clone(), context.applied.clone(), memory),
@@ -149,10 +148,5 @@ impl Api {
     /// What requests share.
     pub fn context(&self) -> &Context {
         &self.context
-    }
-
-    /// The same, to keep.
-    pub(crate) fn shared_context(&self) -> Arc<Context> {
-        self.context.clone()
     }
 }

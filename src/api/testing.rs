@@ -1,11 +1,11 @@
 //! Requests with probes in place of the actors: what tests of this room and of the transports stand on.
 #![allow(clippy::unwrap_used)]
 
-use super::auth::{Credentials, Guard};
+use super::auth::{Credentials, Guard, Tokens};
 use super::context::{Limits, Ports, Versions, WatchPorts};
 use super::stalls::Stalls;
 use super::{Api, Caller, Context, Peer, PeerAddress};
-use crate::config::{Auth, AuthToken};
+use rusd_messages::auth::HashPassword;
 use rusd_messages::lease::{KeepAlive, ListLeases, TimeToLive};
 use rusd_messages::members::RaiseAlarm;
 use rusd_messages::mvcc::{CheckLeases, Defragment};
@@ -43,6 +43,7 @@ pub(crate) struct World {
     pub(crate) close: Probe<CloseStream>,
     pub(crate) defragment: Probe<Defragment>,
     pub(crate) read: Probe<Read>,
+    pub(crate) hash_password: Probe<HashPassword>,
     pub(crate) check_leases: Probe<CheckLeases<rusd_state::lease::Leases>>,
     /// What the published views are made from.
     pub(crate) machine: StateMachine,
@@ -63,14 +64,6 @@ fn port<M: Send + 'static>() -> (Port<M>, Probe<M>) {
     Port::probe(16)
 }
 
-fn credentials() -> Credentials {
-    let auth = Auth {
-        token: AuthToken::None,
-        bcrypt_cost: 4,
-    };
-    Credentials::start(auth).unwrap()
-}
-
 impl World {
     /// Must be made inside a tokio runtime.
     pub(crate) fn new() -> Self {
@@ -89,6 +82,13 @@ impl World {
         let (defragment_port, defragment) = port();
         let (check_port, check_leases) = port();
         let (read, read_probe) = port();
+        let (hash_port, hash_password) = port();
+        let credentials = Credentials {
+            tokens: Tokens::None,
+            login: port().0,
+            hash_password: hash_port,
+            reload_keys: port().0,
+        };
         let (time_to_live, time_to_live_probe) = port();
         let (list_leases, list_leases_probe) = port();
         let (sink_ready, sink_ready_probe) = port();
@@ -132,7 +132,7 @@ impl World {
             connections: Arc::default(),
             strict_reconfig_check: true,
             learners_max: 1,
-            guard: Guard::new(credentials(), machine.auth_views(), Arc::default())
+            guard: Guard::new(credentials, machine.auth_views(), Arc::default())
                 .with_state_machine(check_port, watch::Sender::default()),
             renewer: Renewer::new(live_leases.clone(), keep_alive_port),
             raft: raft.clone(),
@@ -184,6 +184,7 @@ impl World {
             close,
             defragment,
             read: read_probe,
+            hash_password,
             check_leases,
             machine,
             serving,

@@ -16,7 +16,6 @@
 pub(crate) mod adoption;
 pub(crate) mod arrivals;
 mod check;
-pub(crate) mod compatibility;
 mod data_dir;
 mod error;
 mod force;

@@ -1,11 +1,10 @@
 //! Starts the auth actor from the configuration, and gives the requests their handle on it.
 
-use super::clock;
-use crate::api::auth::{Connect, Credentials, Tokens};
+use crate::api::auth::{Credentials, Tokens};
 use crate::config::{self, AuthToken, JwtOptions};
 use crate::process::Pools;
 use crate::reload::Reloading;
-use actix_rt::{Arbiter, ArbiterHandle, System};
+use actix_rt::ArbiterHandle;
 use rusd_auth::{AuthConfig, Jwt, Links, Ports, SigningKeys, TokenKind, Work};
 use rusd_messages::cells::simple_tokens::SimpleTokens;
 use rusd_messages::ticker::StartTicking;
@@ -69,8 +68,6 @@ impl AuthParts {
             login: actor.ports.login.clone(),
             hash_password: actor.ports.hash_password.clone(),
             reload_keys: actor.ports.reload_keys.clone(),
-            connect: None,
-            running: None,
         };
         let workers = self.workers;
         (Started { actor, workers }, credentials)
@@ -91,32 +88,6 @@ impl Started {
             auth,
             tokens,
         })
-    }
-}
-
-impl Credentials {
-    /// For a program that builds its own [`Context`](crate::api::Context): reads the keys, and starts an auth actor on
-    /// threads that end when this is dropped. [`Api::new`](crate::api::Api::new) connects the actor.
-    pub fn start(config: config::Auth) -> Result<Self, String> {
-        let parts = AuthParts::load(config)?;
-        let (running, dropped) = tokio::sync::oneshot::channel::<()>();
-        let (sender, started) = std::sync::mpsc::channel();
-        let run = async move {
-            let _starter_gone = sender.send(parts.start(&Arbiter::current()));
-            let _dropped = dropped.await;
-        };
-        let thread = std::thread::Builder::new().name("auth".to_owned());
-        let (actor, mut credentials) = thread
-            .spawn(move || System::new().block_on(run))
-            .and_then(|_| started.recv().map_err(std::io::Error::other))
-            .map_err(|error| format!("cannot start the thread of the auth actor: {error}"))?;
-        let connect: Connect = Box::new(move |proposer, auth, tokens, clock| {
-            let ticker = actor.ticker();
-            actor.connect(proposer, auth, tokens);
-            Box::new((running, clock::start_tickers(clock, &[ticker])))
-        });
-        credentials.connect = Some(connect);
-        Ok(credentials)
     }
 }
 

@@ -5,7 +5,7 @@ use crate::tree::{Source, Violation, names};
 #[rustfmt::skip]
 const ORDER: &[&str] = &[
     "config", "reload", "logging", "net", "audit", "process", "process_metrics", "tls", "client", "listen", "discovery",
-    "disk", "compatibility", "api", "rpc", "http", "peer", "node", "operations", "server",
+    "disk", "api", "rpc", "http", "peer", "node", "operations", "server",
 ];
 
 /// The roots of the library and of the programs.

@@ -88,7 +88,7 @@ fn f01_help_lists_every_flag() {
     for flag in flags::all() {
         assert!(help.contains(&format!("--{} ", flag.name)), "{}", flag.name);
     }
-    same("tests/scripts/help.txt", &rusd::cli::help());
+    same("tests/scripts/help.txt", &rusd::config::help::help());
 }
 
 #[test]

@@ -2,11 +2,11 @@
 
 use crate::api::Caller;
 use crate::api::caller::NO_CREDENTIALS;
+use rusd_messages::Port;
 use rusd_messages::auth::{HashPassword, Login, ReloadKeys, SignedLogin, TokenVerifier};
 use rusd_messages::cells::simple_tokens::SimpleTokens;
-use rusd_messages::{Clock, Port, Proposer};
 use rusd_proto::EtcdError;
-use rusd_state::auth::{Auth, AuthViews, Identity};
+use rusd_state::auth::{Auth, Identity};
 use std::fmt;
 use std::sync::Arc;
 
@@ -33,18 +33,7 @@ pub struct Credentials {
     pub(crate) login: Port<Login>,
     pub(crate) hash_password: Port<HashPassword>,
     pub(crate) reload_keys: Port<ReloadKeys>,
-    /// Set only by [`Credentials::start`], whose actor belongs to no node.
-    pub(crate) connect: Option<Connect>,
-    /// What `connect` returned.
-    pub(crate) running: Option<Running>,
 }
-
-/// Connects an auth actor that belongs to no node.
-pub(crate) type Connect =
-    Box<dyn FnOnce(Proposer, AuthViews, Arc<SimpleTokens>, Clock) -> Running + Send + Sync>;
-
-/// Keeps the threads of such an actor running.
-type Running = Box<dyn Send + Sync>;
 
 /// How a token is checked.
 #[derive(Debug)]

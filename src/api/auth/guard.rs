@@ -3,9 +3,9 @@
 use super::{Credentials, Principal};
 use crate::api::consensus::Consensus;
 use crate::api::{Caller, Rpc};
+use rusd_messages::Port;
 use rusd_messages::cells::simple_tokens::SimpleTokens;
 use rusd_messages::mvcc::{CheckLeases, LeaseKeys};
-use rusd_messages::{Clock, Port, Proposer};
 use rusd_proto::EtcdError;
 use rusd_state::auth::{Auth, AuthViews, Rights};
 use rusd_state::lease::Leases;
@@ -46,54 +46,6 @@ impl Guard {
             check_leases: Some(lease_checks),
             ..self
         }
-    }
-
-    /// Connects the actor of [`Credentials::start`]. A node has connected its own.
-    pub(in crate::api) fn connect(&mut self, proposer: &Proposer, clock: Clock) {
-        if let Some(connect) = self.credentials.connect.take() {
-            let (views, issued) = (self.views.clone(), self.issued.clone());
-            self.credentials.running = Some(connect(proposer.clone(), views, issued, clock));
-        }
-    }
-}
-
-type Rule = fn(&Rights<'_>) -> Result<(), EtcdError>;
-
-/// What a call needs whatever its request says. Every call is named, so that a new one has to be thought about.
-#[rustfmt::skip]
-fn rule_of(rpc: Rpc) -> Option<Rule> {
-    use Rpc::*;
-    match rpc {
-        HealthCheck | HealthList | HealthWatch | Authenticate => None,
-        // Checked by their handlers: by what they ask for, or to put the user into the log.
-        Range | RangeStream | Put | DeleteRange | Txn | Watch | Alarm
-        | LeaseGrant | LeaseRevoke | LeaseKeepAlive | LeaseTimeToLive
-        | AuthEnable | AuthDisable | AuthStatus
-        | UserAdd | UserGet | UserList | UserDelete | UserChangePassword | UserGrantRole | UserRevokeRole
-        | RoleAdd | RoleGet | RoleList | RoleDelete | RoleGrantPermission | RoleRevokePermission => None,
-        // Made of other calls, by the same caller.
-        Lock | Unlock | Campaign | Proclaim | Leader | Observe | Resign => None,
-        Status | MemberList | LeaseLeases => Some(|may| may.authenticated()),
-        Compact | Defragment | Hash | HashKv | Snapshot | MoveLeader | Downgrade
-        | MemberAdd | MemberRemove | MemberUpdate | MemberPromote => Some(|may| may.root()),
-    }
-}
-
-handles! {
-    /// Permission checks, and the handles of the Auth service.
-    Authorizer<'a>(context) {
-        consensus: Consensus<'a> = Consensus::of(context),
-        guard: &'a Guard = &context.guard,
-        lease_keys: &'a Port<LeaseKeys> = &context.ports.lease_keys,
-    }
-}
-
-impl Authorizer<'_> {
-    /// The user that a caller's credentials name; None if they name none, or auth is off.
-    pub(in crate::api) fn user_of(self, caller: &Caller) -> Option<Arc<str>> {
-        self.authorize_here(caller, |may| may.authenticated())
-            .ok()?
-            .user
     }
 
     /// See [`Auth::withdrawals`].

@@ -14,7 +14,7 @@ mod tests;
 
 pub use credentials::Credentials;
 pub(super) use credentials::Principal;
-pub(crate) use credentials::{Connect, Tokens};
+pub(crate) use credentials::Tokens;
 pub(super) use guard::Authorizer;
 pub use guard::Guard;
 pub use proof::Proof;

@@ -104,7 +104,6 @@ async fn kv_s09_a_stream_ends_when_the_auth_revision_moves() {
     assert_eq!(chunks.next().await, None);
 }
 
-/// The test world has no node, so this also shows that `Credentials::start` serves on its own.
 #[tokio::test]
 async fn a_16_the_auth_actor_hashes_a_password_before_it_is_proposed() {
     let (world, root) = (with_auth(), certified("root"));
@@ -113,8 +112,13 @@ async fn a_16_the_auth_actor_hashes_a_password_before_it_is_proposed() {
         password: "secret".into(),
         ..Default::default()
     };
-    let proposals = world.propose;
-    let wait = move || proposals.wait(std::time::Duration::from_secs(30));
+    let (hashes, proposals) = (world.hash_password, world.propose);
+    let timeout = std::time::Duration::from_secs(30);
+    let wait = move || {
+        let asked = hashes.wait(timeout).unwrap();
+        asked.reply.send(Ok("the hash".into()));
+        proposals.wait(timeout)
+    };
     let (added, proposed) = tokio::join!(
         world.api.user_add(&root, add),
         tokio::task::spawn_blocking(move || wait().map(|proposal| proposal.data))
@@ -122,7 +126,8 @@ async fn a_16_the_auth_actor_hashes_a_password_before_it_is_proposed() {
     assert_eq!(added, Err(EtcdError::Stopped), "the proposal was dropped");
     let proposed = InternalRaftRequest::decode(proposed.unwrap().unwrap());
     let add = proposed.unwrap().auth_user_add.unwrap();
-    assert_eq!((add.password.len(), add.hashed_password.len()), (0, 80));
+    assert!(add.password.is_empty());
+    assert_eq!(add.hashed_password, "the hash");
 }
 
 #[tokio::test]
