@@ -14,7 +14,7 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use rusd::listen::gather::GatheringIo;
+use rusd_net::listen::gather::GatheringIo;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -6,39 +6,40 @@
 #[allow(unsafe_code)] // It defines a function of the C library.
 mod sled_sync;
 
-use rusd::config::{self, Action, Config, ConfigError, LogLevel, Warning};
-use rusd::disk::DataDir;
+use rusd::server;
 use rusd::server::Ended;
-use rusd::{logging, process, server};
+use rusd_disk::DataDir;
+use rusd_process::logging;
+use rusd_settings::{Action, Config, ConfigError, LogLevel, Warning};
 use std::io::{self, Write};
 use std::process::ExitCode;
 use tracing::{error, info, warn};
 
 // Without huge pages, which cost an idle member 60 MB (sled) or 25 MB (redb) of memory that it had touched a little of.
 #[global_allocator]
-static ALLOCATOR: process::Allocator = process::Allocator;
+static ALLOCATOR: rusd_process::Allocator = rusd_process::Allocator;
 
 fn main() -> ExitCode {
     #[allow(unsafe_code)]
     // SAFETY: Nothing has run yet, so there is no other thread.
     unsafe {
-        rusd_command_line::hide_secrets(config::flags::is_secret);
+        rusd_command_line::hide_secrets(rusd_settings::flags::is_secret);
     }
-    process::install_panic_hook();
-    process::make_files_private();
-    process::ignore_stray_signals();
+    rusd_process::install_panic_hook();
+    rusd_process::make_files_private();
+    rusd_process::ignore_stray_signals();
     let words = rusd_command_line::original();
     if let Some(code) = server::proxy::run(words) {
         return code;
     }
     let mut args = words.iter().skip(1).cloned().peekable();
     let only_checks = args.next_if(|word| word == "check-config").is_some();
-    match config::load(args, config::process_env()) {
+    match rusd_settings::load(args, rusd_settings::process_env()) {
         Ok(Action::PrintVersion(text) | Action::PrintHelp(text)) => print(&text),
         Ok(Action::Serve(config, warnings)) if only_checks => check(&config, &warnings),
         Ok(Action::Serve(mut config, warnings)) => {
             // Listening everywhere under default names, a member is known by its address (F-10).
-            if let Some(host) = config::default_route_host() {
+            if let Some(host) = rusd_settings::default_route_host() {
                 config.advertise_host(host);
             }
             serve(*config, &warnings)
@@ -93,7 +94,7 @@ fn refuse(error: &ConfigError, only_checks: bool) -> ExitCode {
 }
 
 fn serve(config: Config, warnings: &[Warning]) -> ExitCode {
-    if let Err(error) = process::confine_stop_signals() {
+    if let Err(error) = rusd_process::confine_stop_signals() {
         logging::early(
             LogLevel::Fatal,
             "cannot start a thread: raise the limit of processes",
@@ -117,11 +118,11 @@ fn serve(config: Config, warnings: &[Warning]) -> ExitCode {
     for warning in warnings {
         warn!("{warning}");
     }
-    process::raise_open_files_limit();
+    rusd_process::raise_open_files_limit();
     // A second start would force another new cluster.
-    process::set_restartable(!config.cluster.force_new);
+    rusd_process::set_restartable(!config.cluster.force_new);
     let ended = server::run(config);
-    rusd::audit::flush();
+    rusd_process::audit::flush();
     match ended {
         Ok(Ended::Signal(signal)) => {
             info!(signal = signal.name(), "closed the server");
@@ -130,7 +131,7 @@ fn serve(config: Config, warnings: &[Warning]) -> ExitCode {
         }
         Ok(Ended::Removed) => {
             info!("closed the server");
-            process::restart_if_allowed();
+            rusd_process::restart_if_allowed();
             ExitCode::SUCCESS
         }
         Err(error) => {

@@ -28,14 +28,6 @@ mod threads;
 mod tuner;
 mod version;
 
-use crate::api::auth::Guard;
-use crate::api::stalls::Stalls;
-use crate::api::{Api, Context, context};
-use crate::config::RaftLog;
-use crate::disk::{self, DataDir, Disk, DiskError, PromiseMarker, Unstarted};
-use crate::peer::{self, PeerServer};
-use crate::rpc::Grpc;
-use crate::tls::Connector;
 pub(crate) use adoption::adopt;
 pub(crate) use auth::signing_keys;
 use bootstrap::{Beginning, BootstrapError, BootstrapParts};
@@ -46,10 +38,18 @@ pub(crate) use membership::Membership;
 use parts::RequestParts;
 pub(crate) use parts::{NodeParts, Parts};
 use peering::Peering;
+use rusd_api::auth::Guard;
+use rusd_api::stalls::Stalls;
+use rusd_api::{Api, Context, context};
+use rusd_disk::{DataDir, Disk, DiskError, PromiseMarker, Unstarted};
 use rusd_messages::mvcc::Defragment;
 use rusd_messages::{Clock, Dropped, Pending, Port, Proposer, Renewer, Reply, Stop};
+use rusd_net::tls::Connector;
+use rusd_peer::PeerServer;
 use rusd_proto::member_json::MemberJson;
 use rusd_raft::{Identity, StartError};
+use rusd_rpc::grpc::Grpc;
+use rusd_settings::RaftLog;
 pub(crate) use start_gate::Gate as StartGate;
 use std::io;
 use std::sync::Arc;
@@ -87,13 +87,13 @@ pub enum NodeError {
     Threads(#[from] io::Error),
     /// Its data is not that of the other members.
     #[error(transparent)]
-    Differs(#[from] peer::Differs),
+    Differs(#[from] rusd_peer::Differs),
     /// Its state or its flags are not those of the members of etcd.
     #[error(transparent)]
-    Disagrees(#[from] peer::mixed::Disagrees),
+    Disagrees(#[from] rusd_peer::mixed::Disagrees),
     /// Its storage is damaged, and the others do not want it any more.
     #[error(transparent)]
-    Removed(#[from] peer::snapshot::Removed),
+    Removed(#[from] rusd_peer::snapshot::Removed),
     /// An actor stopped while the member started.
     #[error("the member stopped while it started")]
     Stopped,
@@ -156,12 +156,13 @@ impl Node {
         version::settle(&mut disk, &mut requests, &mut actors.members, &mut facts)?;
         (actors.vetting.incarnation, actors.vetting.previous) = (disk.incarnation, previous);
         let (identity, engines) = (disk.identity, disk.setup.engines.clone());
-        let files = Files::hold(data_dir, &disk.log, &engines, segment_bytes)?;
+        let files =
+            Files::hold(data_dir, &disk.log, &engines, segment_bytes).map_err(DiskError::from)?;
         let own = (identity, disk.incarnation, disk.private_key);
         let own = peering::introduction(&peers, &requests, own, &connector)?;
         let (intent, has_grown) = (disk.machine.intent_view(), disk.has_grown);
         let (key, start) = (own.credential.clone(), (own, previous));
-        crate::process_metrics::show(facts, identity.member);
+        rusd_process::metrics::show(facts, identity.member);
         let (threads, clock) = (Threads::start()?, Clock::start());
         let participation = supervision::participation(&disk, &requests, clock);
         let marker = PromiseMarker::open(data_dir, actors.raft.read_lease)?;
@@ -211,7 +212,7 @@ impl Node {
         tokio::spawn(note_joined(self.context()));
         self.peers.agreement.check().await?;
         if self.compares_at_start {
-            peer::check_data(&self.peers.peers, self.api.context()).await?;
+            rusd_peer::check_data(&self.peers.peers, self.api.context()).await?;
         }
         Ok(())
     }
@@ -219,6 +220,11 @@ impl Node {
     /// The requests it answers.
     pub fn api(&self) -> Arc<Api> {
         self.api.clone()
+    }
+
+    /// The state that requests share: the member's ids, its limits and its read views.
+    pub fn context(&self) -> Arc<Context> {
+        self.api.shared_context()
     }
 
     /// Turns true when this member is known to have been removed from its cluster.
@@ -290,12 +296,12 @@ impl Node {
 async fn open_disk(
     config: RaftLog,
     mut bootstrap: BootstrapParts,
-    mut settings: disk::Settings,
+    mut settings: rusd_disk::Settings,
     data_dir: &DataDir,
     connector: &Connector,
-    introduce: impl FnOnce(peering::Own) -> Result<peer::Identity, NodeError>,
+    introduce: impl FnOnce(peering::Own) -> Result<rusd_peer::Identity, NodeError>,
 ) -> Result<(Disk, Vec<MemberJson>, Option<rusd_proto::Incarnation>), NodeError> {
-    let mut log = disk::open_log(config.clone(), settings.log_compression, data_dir)?;
+    let mut log = rusd_disk::open_log(config.clone(), settings.log_compression, data_dir)?;
     // As in etcd, the flag does nothing without data.
     settings.cluster.force_new &= log.last_index() > 0;
     let (identity, listed) = match log.identity() {
@@ -310,7 +316,11 @@ async fn open_disk(
             if log.compresses() != inheritance.compresses_log {
                 // The compression is chosen when a log is opened.
                 drop(log);
-                log = disk::open_log(config.clone(), Some(inheritance.compresses_log), data_dir)?;
+                log = rusd_disk::open_log(
+                    config.clone(),
+                    Some(inheritance.compresses_log),
+                    data_dir,
+                )?;
             }
             let begun = log.bootstrap_with(&bootstrap, inheritance.for_log());
             begun.map_err(DiskError::from)?;
@@ -320,7 +330,7 @@ async fn open_disk(
     let previous = (!settings.cluster.force_new).then(|| log.incarnation());
     let opened = match Unstarted::open(settings.clone(), data_dir, log, identity) {
         Err(DiskError::Damaged(damaged)) => {
-            let log = disk::open_log(config, settings.log_compression, data_dir)?;
+            let log = rusd_disk::open_log(config, settings.log_compression, data_dir)?;
             let adopt = |source: &rusd_messages::lineage::Lineage, index, term| {
                 let adopted = log.adopt_lineage(source, index, term);
                 adopted.unwrap_or_else(|error| rusd_messages::fatal("writing the log", &error))
@@ -330,7 +340,7 @@ async fn open_disk(
             // No start has begun while the state is fetched, and nobody asks which it is.
             let own = introduce((identity, Default::default(), key))?;
             bootstrap.gate.port.show_key(own.credential.clone());
-            peer::snapshot::rescue_for(&own, &damaged, &adopt).await?;
+            rusd_peer::snapshot::rescue_for(&own, &damaged, &adopt).await?;
             Unstarted::open(settings.clone(), data_dir, log, identity)?
         }
         opened => opened?,

@@ -1,8 +1,8 @@
 //! What operators ask of the process beside serving: audit log, traces, locked memory, and SIGHUP.
 
-use crate::config::{self, Change, Config, Values};
 use crate::node::Tuner;
-use crate::{audit, logging, process};
+use rusd_process::{audit, logging};
+use rusd_settings::{Change, Config, Values};
 use std::io;
 use std::path::PathBuf;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -37,10 +37,10 @@ pub(crate) struct Operations {
 impl Operations {
     /// Sets up what is configured. A SIGHUP that comes from now on waits for its answer.
     pub(crate) fn start(
-        (config, in_force): (config::Operations, Values),
+        (config, in_force): (rusd_settings::Operations, Values),
     ) -> Result<Self, OperationsError> {
         if config.locks_memory {
-            process::lock_memory().map_err(OperationsError::LockMemory)?;
+            rusd_process::lock_memory().map_err(OperationsError::LockMemory)?;
         }
         if let Some(audit) = config.audit {
             audit::init(&audit).map_err(|error| OperationsError::Audit(audit.path, error))?;
@@ -48,7 +48,7 @@ impl Operations {
         // Without the feature the configuration is refused.
         #[cfg(feature = "otlp")]
         if let Some(traces) = config.traces {
-            crate::rpc::otlp::start(&traces)
+            rusd_rpc::grpc::otlp::start(&traces)
                 .map_err(|_| OperationsError::Collector(traces.address))?;
         }
         Ok(Self {
@@ -66,7 +66,7 @@ impl Operations {
             if let Some(log) = audit::log() {
                 log.reopen();
             }
-            match tokio::task::spawn_blocking(config::load_again).await {
+            match tokio::task::spawn_blocking(rusd_settings::load_again).await {
                 Ok(Ok(config)) => apply(&config, &mut self.in_force, &tuner),
                 Ok(Err(error)) => {
                     error!(%error, "cannot reload the configuration; keeping the current settings")
@@ -83,7 +83,7 @@ fn apply(config: &Config, in_force: &mut Values, tuner: &Tuner) {
         log.set_policy(audit.policy.clone());
     }
     // What changes is told even where the level, old or new, would hide it.
-    logging::set_level(config.logging.level.min(config::LogLevel::Info));
+    logging::set_level(config.logging.level.min(rusd_settings::LogLevel::Info));
     let changes = in_force.update(&config.values);
     for Change {
         setting,

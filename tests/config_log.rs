@@ -6,8 +6,8 @@
 
 use std::fs;
 
-use rusd::config::{LogFormat, LogLevel, LogOutput, LogRotation, Logging};
-use rusd::logging;
+use rusd_process::logging;
+use rusd_settings::{LogFormat, LogLevel, LogOutput, LogRotation, Logging};
 
 #[test]
 fn o17_the_log_reaches_its_file_and_its_level_can_be_changed() {

@@ -6,9 +6,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// What begins a path of the tree in running text.
-const ROOTS: [&str; 13] = [
+const ROOTS: [&str; 14] = [
     ".ci/", "actors/", "benches/", "config/", "crates/", "docs/", "fuzz/", "proto/", "proxy/",
-    "scripts/", "src/", "tests/", ".cargo/",
+    "scripts/", "server/", "src/", "tests/", ".cargo/",
 ];
 
 fn root() -> &'static Path {

@@ -4,8 +4,8 @@
 //! calls exec, and raft-engine releases its lock only by closing the file.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
-use rusd::config::{LogFormat, LogLevel, LogOutput, Logging};
-use rusd::process::install_panic_hook;
+use rusd_process::install_panic_hook;
+use rusd_settings::{LogFormat, LogLevel, LogOutput, Logging};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Output};
 
@@ -21,18 +21,18 @@ fn the_process_that_ends() {
         outputs: vec![LogOutput::Stderr],
         rotation: None,
     };
-    let _flushed_last = rusd::logging::init(&logging).unwrap();
+    let _flushed_last = rusd_process::logging::init(&logging).unwrap();
     install_panic_hook();
     let ends = move || match how.as_str() {
         "fatal" => rusd_messages::fatal("writing the log in /data", &"no space left"),
         "beside" => {
-            rusd::process::storage_is_open();
+            rusd_process::storage_is_open();
             let other = || std::thread::spawn(|| panic!("a bug of ours")).join();
             drop(rusd_storage::engine::caught(other));
         }
         "caught" | "verified" => {
             if how == "verified" {
-                rusd::process::storage_is_open();
+                rusd_process::storage_is_open();
             }
             let caught: Result<(), String> =
                 rusd_storage::engine::caught(|| panic!("a damaged file's"));

@@ -1,8 +1,8 @@
 //! Sizes, durations and times as an operator types them. Each part goes to every parser.
 
 use super::{Case, Outcome, Target};
-use rusd::config::{duration, load_with};
 use rusd_backup_archive::time;
+use rusd_settings::{duration, load_with};
 use std::{io, iter};
 
 /// See the module.

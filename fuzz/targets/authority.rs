@@ -3,7 +3,7 @@
 //! What comes out does not depend on how the bytes are cut into reads, and once more past the guard changes nothing.
 
 use super::{Case, Outcome, Target};
-use rusd::listen::authority::Frames;
+use rusd_net::listen::authority::Frames;
 
 /// See the module.
 pub const TARGET: Target = Target {

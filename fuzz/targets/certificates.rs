@@ -7,7 +7,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType,
     GeneralSubtree, IsCa, KeyIdMethod, KeyPair, NameConstraints, RevokedCertParams,
 };
-use rusd::tls::{Authorities, Certificate, Revocations, Role};
+use rusd_net::tls::{Authorities, Certificate, Revocations, Role};
 use rustls::pki_types::UnixTime;
 use std::sync::LazyLock;
 

@@ -1,7 +1,7 @@
 //! The command line, the environment, `rusd.toml` and etcd's YAML.
 
 use super::{Case, Outcome, Target};
-use rusd::config::{Action, flags, load_with};
+use rusd_settings::{Action, flags, load_with};
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::ffi::OsStringExt;

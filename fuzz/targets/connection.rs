@@ -4,7 +4,7 @@
 //! depend on how the bytes are cut into reads and writes.
 
 use super::{Case, Outcome, Target};
-use rusd::listen::keepalive::{KeepAlivePolicy, PolicedIo};
+use rusd_net::listen::keepalive::{KeepAlivePolicy, PolicedIo};
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard};

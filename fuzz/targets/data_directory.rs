@@ -2,7 +2,7 @@
 //! directories; and what is in the checkpoint.
 
 use super::{Case, Outcome, Target};
-use rusd::disk::DataDir;
+use rusd_disk::DataDir;
 use rusd_storage::engine::{EngineDir, EngineKind, EngineOptions, Replacement, Tally, WriteBatch};
 use std::fs;
 use std::path::Path;

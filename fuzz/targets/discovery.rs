@@ -5,10 +5,10 @@
 
 use super::{Case, Outcome, Target};
 use prost::Message as _;
-use rusd::config::{InitialCluster, Scheme};
-use rusd::discovery::{Located, MEMBERS_MAX, Registry, members_at, read_targets};
 use rusd_messages::MemberId;
+use rusd_net::discovery::{Located, MEMBERS_MAX, Registry, members_at, read_targets};
 use rusd_proto::mvccpb::KeyValue;
+use rusd_settings::{InitialCluster, Scheme};
 
 /// See the module.
 pub const TARGET: Target = Target {

@@ -5,8 +5,8 @@
 
 use super::{Case, Outcome, Target};
 use bytes::Bytes;
-use rusd::api::Rpc;
-use rusd::http::gateway::{Values, json};
+use rusd_api::Rpc;
+use rusd_rpc::http::gateway::{Values, json};
 
 /// See the module.
 pub const TARGET: Target = Target {

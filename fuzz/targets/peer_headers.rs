@@ -4,9 +4,9 @@
 
 use super::{Case, Outcome, Target};
 use http::{HeaderMap, HeaderValue};
-use rusd::peer::credential::{Credential, read_pins, write_pins};
 use rusd_messages::peer_keys::Pinner;
 use rusd_messages::{ClusterId, MemberId, Published};
+use rusd_peer::credential::{Credential, read_pins, write_pins};
 use rusd_proto::Incarnation;
 use rusd_proto::etcdserverpb::Member;
 use std::sync::LazyLock;

@@ -5,8 +5,8 @@
 
 use super::{Case, Outcome, Target};
 use prost::Message as _;
-use rusd::peer::{Frame, Incoming, Kind};
 use rusd_messages::MemberId;
+use rusd_peer::{Frame, Incoming, Kind};
 use rusd_proto::raftpb::{Entry, Message, MessageType};
 use std::io::Write;
 

@@ -5,7 +5,7 @@
 
 use super::connection::{CLIENT, Held, PREFACE, RUNTIME, SERVER, frame};
 use super::{Case, Outcome, Target};
-use rusd::listen::WindowIo;
+use rusd_net::listen::WindowIo;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};

@@ -2,7 +2,7 @@
 """Counts the product's lines of Rust in each crate, without tests, comments and blank lines.
 
 The product is the `src` directory of each crate, apart from the crates for tests and benchmarks. Code and modules behind
-`#[cfg(test)]` or `#[cfg(all(test, ...))]` are tests. The count relies on rustfmt's layout.
+`#[cfg(test)]`, also inside `all` or `any`, are tests. The count relies on rustfmt's layout.
 """
 
 import argparse
@@ -20,7 +20,7 @@ COMMENT_OR_LITERAL = re.compile(
     r"""//[^\n]* | /\* | \b[bc]?r(\#*)".*?"\1 | "(?:\\.|[^"\\])*" | '(?:\\.[^']*|[^'\\])'""", re.DOTALL | re.VERBOSE
 )
 COMMENT_MARK = re.compile(r"/\*|\*/")
-TEST_ATTRIBUTE = re.compile(r"#\[cfg\((test\)|all\(test,)")
+TEST_ATTRIBUTE = re.compile(r"#\[cfg\((test\)|(all|any)\(test,)")
 MODULE = re.compile(r"\bmod (\w+);")
 
 

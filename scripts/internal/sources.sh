@@ -2,7 +2,7 @@
 # The files that the programs and the steps of scripts/ci-full.sh depend on, as git pathspecs.
 
 readonly program_sources=(
-    Cargo.toml Cargo.lock rust-toolchain.toml .cargo actors crates ctl proto proxy src
+    Cargo.toml Cargo.lock rust-toolchain.toml .cargo actors crates ctl proto proxy server src
     packaging/static-nss.c scripts/dist.sh 'tests/go/bench/train*' ':!*.md' ':!*/tests/*'
 )
 
@@ -39,14 +39,14 @@ sources_of() {
     case $1 in
         # These slow steps run again only when a dependency, a protocol, a format or their own test changes.
         older-upgrades)
-            $2 Cargo.lock proto src/{disk,peer} actors/raft/src/log crates/{backup-archive,state}/src "${upgrade[@]}"
+            $2 Cargo.lock proto server/{disk,peer}/src actors/raft/src/log crates/{backup-archive,state}/src "${upgrade[@]}"
             ;;
         install)
             $2 Cargo.lock rust-toolchain.toml '*Cargo.toml' {crates/console,proto}/build.rs crates/store/src \
-                src/{disk,listen} tests/go/smoke scripts/internal/check-install.sh
+                server/disk/src server/net/src/listen tests/go/smoke scripts/internal/check-install.sh
             ;;
         kubernetes)
-            $2 Cargo.lock proto src/api actors/{mvcc,watch}/src tests/kubernetes packaging/{kubernetes,rootfs.sh} scripts/k8s.sh
+            $2 Cargo.lock proto server/api/src actors/{mvcc,watch}/src tests/kubernetes packaging/{kubernetes,rootfs.sh} scripts/k8s.sh
             ;;
         *)
             $2 "${program_sources[@]}"

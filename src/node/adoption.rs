@@ -1,10 +1,10 @@
 //! Runs `--adopt-etcd-data` before the node starts, while the server answers probes and signals.
 
 use super::NodeParts;
-use crate::disk::adoption::{EtcdDir, Settings};
-use crate::disk::{DataDir, DataDirError};
-use crate::peer::Survey;
-use crate::tls::Connector;
+use rusd_disk::adoption::{EtcdDir, Settings};
+use rusd_disk::{DataDir, DataDirError};
+use rusd_net::tls::Connector;
+use rusd_peer::Survey;
 use std::path::Path;
 
 /// Checks etcd's directory and the other members, converts the directory and opens the result.

@@ -1,14 +1,14 @@
 //! Starts the auth actor from the configuration, and gives the requests their handle on it.
 
-use crate::api::auth::{Credentials, Tokens};
-use crate::config::{self, AuthToken, JwtOptions};
-use crate::process::Pools;
-use crate::reload::Reloading;
 use actix_rt::ArbiterHandle;
+use rusd_api::auth::{Credentials, Tokens};
 use rusd_auth::{AuthConfig, Jwt, Links, Ports, SigningKeys, TokenKind, Work};
 use rusd_messages::cells::simple_tokens::SimpleTokens;
 use rusd_messages::ticker::StartTicking;
 use rusd_messages::{Port, Proposer};
+use rusd_net::reload::Reloading;
+use rusd_process::Pools;
+use rusd_settings::{AuthToken, JwtOptions};
 use rusd_state::auth::AuthViews;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,8 +29,8 @@ pub struct Started {
 
 impl AuthParts {
     /// Reads the keys and starts the workers.
-    pub fn load(config: config::Auth) -> Result<Self, String> {
-        let config::Auth { token, bcrypt_cost } = config;
+    pub fn load(config: rusd_settings::Auth) -> Result<Self, String> {
+        let rusd_settings::Auth { token, bcrypt_cost } = config;
         let (kind, tokens, keys) = match token {
             AuthToken::None => (TokenKind::None, Tokens::None, None),
             AuthToken::Simple(ttl) => {

@@ -1,15 +1,14 @@
 //! How a member without data begins: as a founder of a new cluster, or as one more member of a cluster that exists.
 
 use super::start_gate::{Gate, Refused, listed_others};
-use crate::config::{Cluster, ConfigError, Discovery, InitialClusterState};
-use crate::discovery::{self, DiscoveryError};
-use crate::net;
-use crate::peer::{self, Found, JoinError, Newcomer, Survey};
-use crate::tls::Connector;
 use rusd_messages::MemberId;
+use rusd_net::discovery::{self, DiscoveryError};
+use rusd_net::tls::Connector;
+use rusd_peer::{Found, JoinError, Newcomer, Survey};
 use rusd_proto::derived_ids;
 use rusd_proto::member_json::MemberJson;
 use rusd_raft::{Bootstrap, Identity};
+use rusd_settings::{Cluster, ConfigError, Discovery, InitialClusterState};
 use std::sync::Arc;
 use thiserror::Error;
 use tracing::{info, warn};
@@ -109,10 +108,10 @@ impl BootstrapParts {
             return Err(ConfigError::Rule(text.to_owned()).into());
         }
         let cluster = discovery::find(name, self.cluster.clone()).await?;
-        net::check_with_names(|resolve| cluster.check_bootstrap(name, resolve)).await?;
+        rusd_net::check_with_names(|resolve| cluster.check_bootstrap(name, resolve)).await?;
         if cluster.initial_state == InitialClusterState::Existing {
             let (found, own, survey) =
-                peer::join(connector, name, &cluster, newcomer, is_version_given).await?;
+                rusd_peer::join(connector, name, &cluster, newcomer, is_version_given).await?;
             return Ok(Beginning::joining(found, own, survey));
         }
         let own = cluster.initial.member(name);

@@ -3,24 +3,25 @@
 //! It also pauses the log while files of the member are [missing](rusd_held_files). The member does not exit then, because
 //! its open files may be the last copy of the data.
 //!
-//! It keeps the [witnesses](crate::disk::witness) of the log. If those are overwritten, the member exits: its open
+//! It keeps the [witnesses](rusd_disk::witness) of the log. If those are overwritten, the member exits: its open
 //! files no longer hold its data.
 //!
 //! It is a thread of its own because a measurement may wait for a stalled disk.
 
 use super::graph::Unlinked;
-use crate::api::DiskBudget;
-use crate::disk::DataDir;
-use crate::disk::space::{self, Peers, Plan, Refusal, Space, Spending, Usage, Verdict};
-use crate::disk::witness::Keeper;
 use arc_swap::ArcSwap;
 use flume::RecvTimeoutError;
 use prometheus::{IntGauge, IntGaugeVec};
+use rusd_api::DiskBudget;
+use rusd_disk::DataDir;
+use rusd_disk::space::{self, Peers, Plan, Space, Spending, Usage, Verdict};
+use rusd_disk::witness::Keeper;
 use rusd_held_files::Watch;
 use rusd_messages::cells::capabilities::Capability;
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::members::RaiseAlarm;
 use rusd_messages::metrics::{gauge, gauges};
+use rusd_messages::space::Refusal;
 use rusd_messages::{Clock, MemberId, Port, Published, RaftStatus, Reply, fatal};
 use rusd_mvcc::engine::{DiskReports, DiskSpace};
 use rusd_proto::etcdserverpb::AlarmType;
@@ -111,7 +112,7 @@ impl Files {
             .map_err(failed)?;
         Ok(Self {
             log: dir.log.clone(),
-            segment_bytes: crate::disk::segment_bytes(segment_bytes, &dir.log),
+            segment_bytes: rusd_disk::segment_bytes(segment_bytes, &dir.log),
             watch: Arc::new(watch),
             witnesses: Keeper::new(dir, log),
             budget,
@@ -243,7 +244,7 @@ impl Monitor {
             unpersisted_bytes,
             checkpoint_bytes: EngineDir::checkpoint_bytes(base),
             copies_bytes: engines.copies_bytes(),
-            log_bytes: crate::disk::log_bytes(log)?,
+            log_bytes: rusd_disk::log_bytes(log)?,
             storage: Volume::of(base)?,
             log: None,
         };

@@ -6,12 +6,10 @@ use super::auth::{self, AuthParts};
 use super::clock;
 use super::parts::{ActorParts, MembersParts, RaftParts};
 use super::threads::Threads;
-use crate::api::auth::Credentials;
-use crate::disk::{Disk, PromiseMarker};
-use crate::peer::{LeaseTimesLink, snapshot};
-use crate::process::Pools;
+use rusd_api::auth::Credentials;
 use rusd_compactor as compactor;
 use rusd_consistency::{self as consistency, Check, Checker, ConsistencyConfig};
+use rusd_disk::{Disk, PromiseMarker};
 use rusd_lease as lease;
 use rusd_members::{self as members, MembersConfig};
 use rusd_messages::cells::connections::Connections;
@@ -23,6 +21,8 @@ use rusd_messages::reader::Read;
 use rusd_messages::ticker::StartTicking;
 use rusd_messages::{Clock, Delivery, MemberId, Pending, Port, Proposer, RaftStatus, Reply, Stop};
 use rusd_mvcc::{self as mvcc, Publications, readers};
+use rusd_peer::{LeaseTimesLink, snapshot};
+use rusd_process::Pools;
 use rusd_proto::Incarnation;
 use rusd_proto::request::RequestIds;
 use rusd_raft::{self as raft, Core as RaftCore, CoreConfig, RaftConfig};
@@ -152,7 +152,7 @@ impl Unlinked {
         let raft = start_raft(configs, disk.log, &status, start, threads)?;
         raft.observe_peers(connections.clone(), read_lease.then_some(clock));
         let mvcc = mvcc::start_with(&threads.mvcc, disk.machine, disk.setup, mvcc, auto_defrag)?;
-        mvcc.check_memory_with(|| crate::process::MemoryUse::now().check_running_copy());
+        mvcc.check_memory_with(|| rusd_process::MemoryUse::now().check_running_copy());
         let publications = mvcc.publications.clone();
         let (joined_reply, joined) = Reply::channel();
         let snapshot = rusd_snapshot::start(&threads.timers, status.clone());
@@ -351,7 +351,7 @@ fn start_raft(
 ) -> Result<raft::Started, NodeError> {
     let (writer, lineage) = (
         log.writer(),
-        log.lineage().map_err(crate::disk::DiskError::from)?,
+        log.lineage().map_err(rusd_disk::DiskError::from)?,
     );
     let (log, status) = ((log.into_tail(), lineage), status.clone());
     let core = RaftCore::for_server(config, log, status, vetting, marker.was_left, now_ms)?;

@@ -1,14 +1,14 @@
 //! The shell of `--initial-root-password-file`: reads the file, and proposes the steps that the core chooses.
 
 use super::detached;
-use crate::api::Context;
-use crate::config::{AuthToken, Config};
-use crate::disk::DataDir;
 use arc_swap::ArcSwapOption;
 use base64::prelude::{BASE64_STANDARD, Engine};
+use rusd_api::Context;
 use rusd_auth::initial_root::{Facts, RootPassword, Step, is_initial_hash, next_step};
+use rusd_disk::DataDir;
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::request::ROOT;
+use rusd_settings::{AuthToken, Config};
 use rusd_storage::{KeyRange, ReadAt};
 use std::fs::File;
 use std::io::{self, Read};

@@ -8,22 +8,21 @@
 use super::backup::BackupParts;
 use super::bootstrap::BootstrapParts;
 use super::{NodeError, millis, start_gate};
-use crate::api::context::{Limits, Tunable};
-use crate::config::{
-    self, AutoCompaction, Config, FeatureGates, Gate, Listen, MetricsDetail, ReportedVersion,
-};
-use crate::disk;
-use crate::peer::Newcomer;
-use crate::peer::mixed::Visitor;
-use crate::process_metrics::Facts;
-use crate::tls::Connector;
 use arc_swap::ArcSwap;
+use rusd_api::context::{Limits, Tunable};
 use rusd_compactor::{AutoMode, CompactorConfig};
 use rusd_consistency::Check;
 use rusd_lease::LeaseConfig;
 use rusd_members::version::ClusterVersion;
 use rusd_mvcc::MvccConfig;
+use rusd_net::tls::Connector;
+use rusd_peer::Newcomer;
+use rusd_peer::mixed::Visitor;
+use rusd_process::metrics::Facts;
 use rusd_raft::vetting::VettingConfig;
+use rusd_settings::{
+    AutoCompaction, Config, FeatureGates, Gate, Listen, MetricsDetail, ReportedVersion,
+};
 use rusd_watch::WatchConfig;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -39,7 +38,7 @@ pub(crate) struct Parts {
     /// The directory of the log, if it is not inside the data directory.
     pub(crate) wal_dir: Option<PathBuf>,
     pub(crate) listen: Listen,
-    pub(crate) tls: config::Tls,
+    pub(crate) tls: rusd_settings::Tls,
     /// The address that connections to other members come from.
     pub(crate) local_address: Option<std::net::IpAddr>,
     pub(crate) metrics: MetricsDetail,
@@ -47,19 +46,19 @@ pub(crate) struct Parts {
     pub(crate) adopts_etcd_data: bool,
     pub(crate) has_console: bool,
     pub(crate) readyz_peer_links: bool,
-    pub(crate) auto_membership: Option<config::AutoMembership>,
-    pub(crate) operations: (config::Operations, config::Values),
+    pub(crate) auto_membership: Option<rusd_settings::AutoMembership>,
+    pub(crate) operations: (rusd_settings::Operations, rusd_settings::Values),
     pub(crate) node: NodeParts,
 }
 
 /// What the node is told.
 pub(crate) struct NodeParts {
-    pub(super) log: config::RaftLog,
+    pub(super) log: rusd_settings::RaftLog,
     pub(super) bootstrap: BootstrapParts,
-    pub(crate) disk: disk::Settings,
+    pub(crate) disk: rusd_disk::Settings,
     pub(super) actors: ActorParts,
     pub(super) requests: RequestParts,
-    pub(super) auth: config::Auth,
+    pub(super) auth: rusd_settings::Auth,
     pub(super) facts: Facts,
     pub(super) peers: PeerParts,
     pub(super) backup: Option<BackupParts>,
@@ -70,9 +69,9 @@ pub(super) struct PeerParts {
     /// Where others reach this one.
     pub(super) urls: Vec<String>,
     /// The other members' URLs in `--initial-cluster`.
-    pub(super) initial_urls: Vec<config::EtcdUrl>,
+    pub(super) initial_urls: Vec<rusd_settings::EtcdUrl>,
     /// `--discovery-srv`.
-    pub(super) srv_records: Option<config::SrvRecords>,
+    pub(super) srv_records: Option<rusd_settings::SrvRecords>,
     /// Whether members of etcd are taken for members.
     pub(super) takes_etcd: bool,
     /// As whom it comes to their client ports.
@@ -137,7 +136,7 @@ pub(super) struct RequestParts {
     /// Likewise.
     pub(super) policies: rusd_state::policy::PolicyView,
     pub(super) limits: Limits,
-    pub(super) usage: config::Usage,
+    pub(super) usage: rusd_settings::Usage,
     pub(super) stop_serving_on_defragment: bool,
     pub(super) strict_reconfig_check: bool,
     pub(super) learners_max: u32,
@@ -150,7 +149,7 @@ impl Parts {
         let (request_timeout, local_address) = (config.request_timeout(), config.local_address());
         // A program may also have changed the field.
         let version = (config.reported_version, config.given_version().is_some());
-        let config::Extensions {
+        let rusd_settings::Extensions {
             is_version_given: _, read_mode, usage, memory_limit_bytes, leader_priority, adopts_etcd_data, backup,
             has_console, readyz_peer_links, auto_membership, log_compression, default_reader_threads, assumes_no_copy,
             compressed_prefixes, initial_root_password_file: _,
@@ -159,12 +158,12 @@ impl Parts {
             member, listen, tls, cluster, raft, log, storage, compaction, limits, auth, watch, logging: _, operations,
             values, metrics, gates, reported_version, as_given: _,
         } = config;
-        let config::Member { name, data_dir, wal_dir } = member;
+        let rusd_settings::Member { name, data_dir, wal_dir } = member;
         let election_ms = millis(raft.election_timeout);
         let (limits, reader_threads, mvcc) = limit_parts(limits, election_ms, request_timeout);
         let facts = facts(reported_version, &limits, &gates);
         let actors = ActorParts {
-            raft: raft_parts(raft, read_mode == config::ReadMode::Lease, &gates),
+            raft: raft_parts(raft, read_mode == rusd_settings::ReadMode::Lease, &gates),
             vetting: vetting(assumes_no_copy),
             mvcc,
             auto_defrag: gates.auto_defrag(),
@@ -227,7 +226,7 @@ impl NodeParts {
     }
 }
 
-fn backup_parts(config: config::Backup, requests: &RequestParts) -> BackupParts {
+fn backup_parts(config: rusd_settings::Backup, requests: &RequestParts) -> BackupParts {
     BackupParts {
         config,
         claim_id: rand::random(),
@@ -237,12 +236,12 @@ fn backup_parts(config: config::Backup, requests: &RequestParts) -> BackupParts 
 }
 
 fn disk_settings(
-    storage: config::Storage,
-    cluster: &config::Cluster,
+    storage: rusd_settings::Storage,
+    cluster: &rusd_settings::Cluster,
     limits: &Limits,
     log_compression: Option<bool>,
-) -> disk::Settings {
-    disk::Settings {
+) -> rusd_disk::Settings {
+    rusd_disk::Settings {
         log_compression,
         storage,
         cluster: cluster.clone(),
@@ -252,7 +251,7 @@ fn disk_settings(
 
 fn bootstrap_parts(
     name: String,
-    cluster: config::Cluster,
+    cluster: rusd_settings::Cluster,
     gate: start_gate::Gate,
     requests: &RequestParts,
     peers: &PeerParts,
@@ -284,8 +283,8 @@ fn facts(version: ReportedVersion, limits: &Limits, gates: &FeatureGates) -> Fac
 fn request_parts(
     (version, is_version_given): (ReportedVersion, bool),
     limits: Limits,
-    usage: config::Usage,
-    cluster: &config::Cluster,
+    usage: rusd_settings::Usage,
+    cluster: &rusd_settings::Cluster,
     gates: &FeatureGates,
 ) -> RequestParts {
     RequestParts {
@@ -303,8 +302,8 @@ fn request_parts(
 
 fn peer_parts(
     name: &str,
-    cluster: &config::Cluster,
-    tls: &config::Tls,
+    cluster: &rusd_settings::Cluster,
+    tls: &rusd_settings::Tls,
     gates: &FeatureGates,
     compressed_prefixes: Vec<String>,
 ) -> PeerParts {
@@ -315,7 +314,7 @@ fn peer_parts(
             .cloned()
             .collect(),
         srv_records: match &cluster.discovery {
-            Some(config::Discovery::Srv(records)) => Some(records.clone()),
+            Some(rusd_settings::Discovery::Srv(records)) => Some(records.clone()),
             _ => None,
         },
         takes_etcd: gates.enabled(Gate::MixedCluster),
@@ -330,7 +329,7 @@ fn peer_parts(
     }
 }
 
-fn checks_ms(cluster: &config::Cluster, gates: &FeatureGates) -> BTreeMap<Check, u64> {
+fn checks_ms(cluster: &rusd_settings::Cluster, gates: &FeatureGates) -> BTreeMap<Check, u64> {
     let is_enabled = gates.enabled(Gate::CompactHashCheck);
     let compactions = is_enabled.then_some(cluster.compact_hash_check_interval);
     let checks = [
@@ -348,8 +347,8 @@ fn vetting(has_no_copy: bool) -> VettingConfig {
     config
 }
 
-fn raft_parts(raft: config::Raft, read_lease: bool, gates: &FeatureGates) -> RaftParts {
-    let config::Raft {
+fn raft_parts(raft: rusd_settings::Raft, read_lease: bool, gates: &FeatureGates) -> RaftParts {
+    let rusd_settings::Raft {
         heartbeat_interval,
         election_timeout,
         pre_vote,
@@ -371,12 +370,12 @@ fn raft_parts(raft: config::Raft, read_lease: bool, gates: &FeatureGates) -> Raf
 
 /// The limits of requests, the number of reader threads, and what the state machine is told.
 fn limit_parts(
-    limits: config::Limits,
+    limits: rusd_settings::Limits,
     election_ms: u64,
     request_timeout: Duration,
 ) -> (Limits, u32, MvccConfig) {
     let tunable = Arc::new(ArcSwap::from_pointee(tunable(&limits)));
-    let config::Limits {
+    let rusd_settings::Limits {
         quota_bytes: _,
         nospace_clear_percent: _,
         reader_threads,
@@ -399,7 +398,7 @@ fn limit_parts(
     (limits, reader_threads, mvcc)
 }
 
-pub(super) fn tunable(limits: &config::Limits) -> Tunable {
+pub(super) fn tunable(limits: &rusd_settings::Limits) -> Tunable {
     Tunable {
         max_txn_ops: limits.max_txn_ops as usize,
         quota_bytes: limits.quota_bytes,
@@ -413,8 +412,8 @@ fn min_lease_ttl_s(election_ms: u64) -> i64 {
     i64::try_from((election_ms.saturating_mul(3) / 2).div_ceil(1000)).unwrap_or(i64::MAX)
 }
 
-fn watch_config(watch: config::Watch) -> WatchConfig {
-    let config::Watch {
+fn watch_config(watch: rusd_settings::Watch) -> WatchConfig {
+    let rusd_settings::Watch {
         progress_notify_interval,
         ring_bytes,
     } = watch;
@@ -433,8 +432,8 @@ fn lease_config(election_ms: u64, request_timeout: Duration, gates: &FeatureGate
     }
 }
 
-pub(super) fn compactor_config(compaction: config::Compaction) -> CompactorConfig {
-    let config::Compaction {
+pub(super) fn compactor_config(compaction: rusd_settings::Compaction) -> CompactorConfig {
+    let rusd_settings::Compaction {
         auto,
         batch_limit,
         sleep_interval,
@@ -454,7 +453,7 @@ pub(super) fn compactor_config(compaction: config::Compaction) -> CompactorConfi
 
 fn members_parts(
     name: &str,
-    cluster: &config::Cluster,
+    cluster: &rusd_settings::Cluster,
     version: ReportedVersion,
     leader_priority: u32,
 ) -> MembersParts {
@@ -477,8 +476,8 @@ mod tests {
     use std::ffi::OsString;
 
     fn actors(flags: &[&str]) -> ActorParts {
-        match config::load(flags.iter().map(OsString::from), std::iter::empty()).unwrap() {
-            config::Action::Serve(config, _) => Parts::of(*config).node.actors,
+        match rusd_settings::load(flags.iter().map(OsString::from), std::iter::empty()).unwrap() {
+            rusd_settings::Action::Serve(config, _) => Parts::of(*config).node.actors,
             other => panic!("{other:?}"),
         }
     }

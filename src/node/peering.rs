@@ -4,16 +4,16 @@ use super::NodeError;
 use super::graph::Graph;
 use super::parts::{PeerParts, RequestParts};
 use super::supervision::PeerEnds;
-use crate::api::Api;
-use crate::disk::DataDir;
-use crate::peer::credential::Credential;
-use crate::peer::mixed::Agreement;
-use crate::peer::snapshot::{self, Pins, Receiver};
-use crate::peer::{self, Listing, PeerServer, Peers, Shared, Vetting};
-use crate::tls::Connector;
+use rusd_api::Api;
+use rusd_disk::DataDir;
 use rusd_messages::consistency::Collect;
 use rusd_messages::peers::AskLeader;
 use rusd_messages::{Clock, Delivery, Port};
+use rusd_net::tls::Connector;
+use rusd_peer::credential::Credential;
+use rusd_peer::mixed::Agreement;
+use rusd_peer::snapshot::{self, Pins, Receiver};
+use rusd_peer::{Listing, PeerServer, Peers, Shared, Vetting};
 use rusd_proto::Incarnation;
 use rusd_proto::member_json::MemberJson;
 use rusd_raft::Identity;
@@ -56,9 +56,9 @@ pub fn introduction(
     requests: &RequestParts,
     (identity, incarnation, key): Own,
     connector: &Connector,
-) -> Result<peer::Identity, NodeError> {
+) -> Result<rusd_peer::Identity, NodeError> {
     let credential = Credential::new(identity.cluster, identity.member, &key);
-    Ok(peer::Identity {
+    Ok(rusd_peer::Identity {
         cluster: identity.cluster,
         member: identity.member,
         incarnation,
@@ -77,7 +77,7 @@ impl Peering {
     pub fn start(
         (parts, listed): (PeerParts, Vec<MemberJson>),
         requests: &RequestParts,
-        (identity, previous): (peer::Identity, Option<Incarnation>),
+        (identity, previous): (rusd_peer::Identity, Option<Incarnation>),
         (graph, ends): (&Graph, PeerEnds),
         clock: Clock,
         (data_dir, engines): (&DataDir, Arc<EngineDir>),
@@ -122,7 +122,7 @@ impl Peering {
         let pins = Pins::kept_by(actor.clone(), graph.mvcc.pin.clone(), graph.read.clone());
         tokio::spawn(snapshot::serve_sends(peers.clone(), pins.clone(), actor));
         let (ask_leader, questions) = Port::to_thread("ask_leader", QUESTIONS_QUEUE);
-        tokio::spawn(peer::ask_leader(peers.clone(), questions));
+        tokio::spawn(rusd_peer::ask_leader(peers.clone(), questions));
         Self {
             pins,
             receiver: receiver(peers.clone(), engines, store, graph),
@@ -140,7 +140,7 @@ impl Peering {
         let agreement = Agreement::new(self.peers.clone(), api.clone(), self.pins.clone());
         let agreement = Arc::new(agreement);
         let shared = self.peers.shared();
-        api.set_prober(Box::new(peer::PortProber::new(shared)));
+        api.set_prober(Box::new(rusd_peer::PortProber::new(shared)));
         let server = PeerServer {
             identity: shared.identity.clone(),
             step: shared.step.clone(),
@@ -178,7 +178,7 @@ fn supervised_peers(
     } = ends;
     let is_removed = shared.removed.clone();
     tokio::spawn(async move { removed.await.map(|()| is_removed.send_replace(true)) });
-    let polling = peer::poll_former_peers(shared.clone(), polls, verdicts.clone());
+    let polling = rusd_peer::poll_former_peers(shared.clone(), polls, verdicts.clone());
     tokio::spawn(polling);
     let peers = Peers::new(shared, graph.outbox.clone())
         .reading_on(graph.raft_runtime.clone())
@@ -191,7 +191,7 @@ fn supervised_peers(
         .taking_lease_times(graph.lease_times.clone())
         .notifying(heard);
     let peers = Arc::new(peers);
-    tokio::spawn(peer::send_notices(peers.clone(), outgoing));
+    tokio::spawn(rusd_peer::send_notices(peers.clone(), outgoing));
     if let Some(link) = graph.lease_times.clone() {
         tokio::spawn(link.run(peers.clone()));
     }

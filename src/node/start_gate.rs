@@ -1,20 +1,20 @@
 //! The shell of the start gate: gathers the evidence, and reports why the member waits.
 
 use super::{backup, millis, threads};
-use crate::config::{BindAddress, Cluster, EtcdUrl, Urls};
-use crate::disk::adoption::nearby;
-use crate::peer::{EarlyPort, Found, Standing};
-use crate::tls::Connector;
 use futures_util::future::{BoxFuture, FutureExt, join_all};
 use rusd_backup_archive::Location;
+use rusd_disk::adoption::nearby;
 use rusd_members::start_gate::{
     Archive, Candidate, Evidence, Restored, StartGate, Surroundings, Verdict,
 };
 use rusd_messages::start_gate::Answer;
 use rusd_messages::{MemberId, Seldom};
+use rusd_net::tls::Connector;
+use rusd_peer::{EarlyPort, Found, Standing};
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::{shell, text};
 use rusd_raft::Identity;
+use rusd_settings::{BindAddress, Cluster, EtcdUrl, Urls};
 use std::collections::BTreeMap;
 use std::mem::discriminant;
 use std::path::PathBuf;

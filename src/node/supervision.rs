@@ -4,15 +4,15 @@
 use super::graph::Unlinked;
 use super::parts::RequestParts;
 use super::peering::dial_timeout;
-use crate::api::DiskBudget;
-use crate::disk::Disk;
-use crate::peer::{ModeGate, PolicyGate};
+use rusd_api::DiskBudget;
+use rusd_disk::Disk;
 use rusd_members::participation::{Participation, ParticipationConfig};
 use rusd_members::priority::PriorityConfig;
 use rusd_members::{ModeFacts, PriorityLinks, Space, SupervisionLinks};
 use rusd_messages::leadership::{HandOver, Notice};
 use rusd_messages::participation::{FormerPeer, PeerVerdict};
 use rusd_messages::{Clock, Delivery, MemberId, Pending, Port, Reply};
+use rusd_peer::{ModeGate, PolicyGate};
 use std::sync::Arc;
 
 /// One poll is in flight for each former peer, and the log remembers no more of them than this.

@@ -1,10 +1,10 @@
 //! Gives a running member new settings.
 
 use super::parts;
-use crate::api::Api;
-use crate::config::Config;
+use rusd_api::Api;
 use rusd_compactor::CompactorConfig;
 use rusd_messages::Port;
+use rusd_settings::Config;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub(crate) struct Tuner {
 impl Tuner {
     /// Records the quota with which the member has started.
     pub(super) fn start(api: Arc<Api>, compactor: Port<CompactorConfig>, store: PathBuf) -> Self {
-        crate::disk::quota::record(&store, api.context().limits.tunable.load().quota_bytes);
+        rusd_disk::quota::record(&store, api.context().limits.tunable.load().quota_bytes);
         Self {
             api,
             compactor,
@@ -31,8 +31,8 @@ impl Tuner {
     /// Takes over what can change of a configuration.
     pub(crate) fn tune(&self, config: &Config) {
         let tunable = parts::tunable(&config.limits);
-        crate::process_metrics::show_quota(tunable.quota_bytes);
-        crate::disk::quota::record(&self.store, tunable.quota_bytes);
+        rusd_process::metrics::show_quota(tunable.quota_bytes);
+        rusd_disk::quota::record(&self.store, tunable.quota_bytes);
         self.api.context().limits.tunable.store(Arc::new(tunable));
         let compaction = parts::compactor_config(config.compaction.clone());
         if let Err(error) = self.compactor.tell(compaction) {

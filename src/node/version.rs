@@ -1,13 +1,13 @@
 //! The etcd version that this start of the member reports.
 
 use super::parts::{MembersParts, RequestParts};
-use crate::config::ReportedVersion;
-use crate::disk::{self, Disk, DiskError};
-use crate::process_metrics::Facts;
+use rusd_disk::{Disk, DiskError};
 use rusd_messages::MemberId;
+use rusd_process::metrics::Facts;
 use rusd_proto::apply_mode::ApplyMode;
 use rusd_proto::release::Release;
 use rusd_raft::log::Inherited;
+use rusd_settings::ReportedVersion;
 use rusd_state::Members;
 use tracing::info;
 
@@ -61,7 +61,7 @@ pub(super) fn settle(
     requests.policies = disk.machine.policy_view();
     let mode = disk.machine.modes().current;
     let stored = Stored::of(disk.machine.members(), mode, disk.identity.member);
-    let before = disk::inherited::read(&disk.log)?;
+    let before = rusd_disk::inherited::read(&disk.log)?;
     let given = requests
         .is_version_given
         .then(|| requests.version.release());

@@ -3,16 +3,16 @@
 use super::bind::{Bound, Listeners, announce};
 use super::dispatch::{App, Hop, PeerApp};
 use super::limits::{extra_connections, peer_connection_limit, reserve_connections};
-use crate::api::Peer;
-use crate::config::{Listen, Security};
-use crate::http::{Client, Http};
-use crate::listen::guests::Guests;
-use crate::listen::memory::Memory;
-use crate::listen::reserve::{Probes, Reserve};
-use crate::listen::{self, Placement, Sequel, ServeOptions};
 use crate::node::{Membership, StartGate};
-use crate::peer::{PeerServer, Tunnels, Upgrading};
-use crate::rpc::{self, Grpc, relay::Relay};
+use rusd_api::Peer;
+use rusd_net::listen::guests::Guests;
+use rusd_net::listen::memory::Memory;
+use rusd_net::listen::reserve::{Probes, Reserve};
+use rusd_net::listen::{self, Placement, Sequel, ServeOptions};
+use rusd_peer::{PeerServer, Tunnels, Upgrading};
+use rusd_rpc::grpc::{self, Grpc, relay::Relay};
+use rusd_rpc::http::{Client, Http};
+use rusd_settings::{Listen, Security};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
@@ -102,7 +102,7 @@ impl Server {
                     peer: peer.clone(),
                     sequel: Sequel::default(),
                 },
-                grpc: grpc.map(|grpc| rpc::Connection::new(grpc, peer, share.clone())),
+                grpc: grpc.map(|grpc| grpc::Connection::new(grpc, peer, share.clone())),
                 http: http.clone(),
                 share,
                 probe_memory: probe_memory.clone(),

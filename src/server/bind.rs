@@ -2,12 +2,12 @@
 
 use super::ServeError;
 use super::limits::{connection_limit, peer_connection_limit};
-use crate::config::{Allowed, BindAddress, EtcdUrl, Listen, Urls};
-use crate::http::Origins;
-use crate::listen::handshakes::Handshakes;
-use crate::listen::keepalive::KeepAlivePolicy;
-use crate::listen::{Address, ListenError, Listener, ServeOptions, SocketOptions};
-use crate::tls::{Acceptor, Endpoints};
+use rusd_net::listen::handshakes::Handshakes;
+use rusd_net::listen::keepalive::KeepAlivePolicy;
+use rusd_net::listen::{Address, ListenError, Listener, ServeOptions, SocketOptions};
+use rusd_net::tls::{Acceptor, Endpoints};
+use rusd_rpc::http::Origins;
+use rusd_settings::{Allowed, BindAddress, EtcdUrl, Listen, Urls};
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! `rusd check-config`: reads the files that a configuration names, and starts nothing.
 
 use super::ServeError;
-use crate::config::{AuthToken, Config};
 use crate::node::{InitialRoot, NodeError, signing_keys};
-use crate::tls::Endpoints;
+use rusd_net::tls::Endpoints;
+use rusd_settings::{AuthToken, Config};
 
 /// Parses the certificates, the keys and root's first password.
 /// It creates no file, and opens no port or data directory.

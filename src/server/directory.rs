@@ -1,9 +1,9 @@
 //! The data directory, from its lock until the start is known to be accepted.
 
 use super::{ServeError, restore};
-use crate::disk::Untouched;
-use crate::disk::adoption::Locked;
 use crate::node::{NodeError, NodeParts, Parts};
+use rusd_disk::Untouched;
+use rusd_disk::adoption::Locked;
 use std::path::PathBuf;
 
 /// A data directory that this process holds.

@@ -1,16 +1,6 @@
 //! Dispatches the requests of one connection to gRPC, HTTP or the peer protocol.
 
-use crate::http::{Client, Http};
-use crate::listen::guests::Guest;
-use crate::listen::memory::{Call, Full, Memory, Share};
-use crate::listen::reserve::is_probe;
-use crate::listen::{ConnectionService, Sequel, own_task};
 use crate::node::{Membership, StartGate};
-use crate::peer::{Arrival, Greeter, PeerBody, PeerServer, Tunnels, not_started, refuse_browser};
-use crate::rpc::{
-    self,
-    relay::{Link, Relay},
-};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Request, Response};
@@ -18,7 +8,17 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Either};
 use hyper::body::Incoming;
 use rusd_messages::Overload;
+use rusd_net::listen::guests::Guest;
+use rusd_net::listen::memory::{Call, Full, Memory, Share};
+use rusd_net::listen::reserve::is_probe;
+use rusd_net::listen::{ConnectionService, Sequel, own_task};
+use rusd_peer::{Arrival, Greeter, PeerBody, PeerServer, Tunnels, not_started, refuse_browser};
 use rusd_proto::EtcdError;
+use rusd_rpc::grpc::{
+    self,
+    relay::{Link, Relay},
+};
+use rusd_rpc::http::{Client, Http};
 use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -30,7 +30,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// What answers on a connection: gRPC, HTTP, or both, told apart by the content type.
 pub(super) struct App {
     pub(super) client: Client,
-    pub(super) grpc: Option<rpc::Connection>,
+    pub(super) grpc: Option<grpc::Connection>,
     pub(super) http: Option<Http>,
     pub(super) share: Arc<Share>,
     pub(super) probe_memory: Arc<Memory>,
@@ -69,7 +69,7 @@ impl App {
     }
 }
 
-type AppBody = Either<rpc::Sent, UnsyncBoxBody<bytes::Bytes, BoxError>>;
+type AppBody = Either<grpc::Sent, UnsyncBoxBody<bytes::Bytes, BoxError>>;
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 impl ConnectionService for App {
@@ -102,14 +102,14 @@ impl hyper::service::Service<Request<Incoming>> for App {
             Ok(call) => call,
             Err(Full) => {
                 Overload::Calls.count();
-                if let Some(grpc) = self.grpc.as_ref().filter(|_| rpc::is_grpc(&request)) {
+                if let Some(grpc) = self.grpc.as_ref().filter(|_| grpc::is_grpc(&request)) {
                     grpc.count_overload(&request);
                 }
                 return Box::pin(std::future::ready(Ok(too_many_calls(&request))));
             }
         };
         match (&self.grpc, &self.http) {
-            (Some(grpc), _) if rpc::is_grpc(&request) => match (self.needed_link(), &self.hop) {
+            (Some(grpc), _) if grpc::is_grpc(&request) => match (self.needed_link(), &self.hop) {
                 (Some(link), _) => relay(grpc, link, request, call),
                 (_, Hop::Last) => respond_to_relayed(grpc, request, call),
                 _ => Box::pin(grpc.respond(request, call).map(from_grpc)),
@@ -140,14 +140,14 @@ impl hyper::service::Service<Request<Incoming>> for App {
 
 type Answer = Result<Response<AppBody>, Infallible>;
 
-fn from_grpc(response: Response<rpc::Sent>) -> Answer {
+fn from_grpc(response: Response<grpc::Sent>) -> Answer {
     Ok(response.map(Either::Left))
 }
 
 // These two keep their large futures out of the stack frame of every other call.
 #[cold]
 fn relay(
-    grpc: &rpc::Connection,
+    grpc: &grpc::Connection,
     link: &Arc<Link>,
     request: Request<Incoming>,
     call: Arc<Call>,
@@ -161,7 +161,7 @@ fn relay(
 
 #[cold]
 fn respond_to_relayed(
-    grpc: &rpc::Connection,
+    grpc: &grpc::Connection,
     request: Request<Incoming>,
     call: Arc<Call>,
 ) -> BoxFuture<'static, Answer> {
@@ -270,8 +270,8 @@ fn grpc_only() -> Response<AppBody> {
 
 /// gRPC and the gateway get the same code as for any other overload.
 fn too_many_calls(request: &Request<Incoming>) -> Response<AppBody> {
-    if rpc::is_grpc(request) {
-        return rpc::too_many_requests().map(boxed);
+    if grpc::is_grpc(request) {
+        return grpc::too_many_requests().map(boxed);
     }
     if request.uri().path().starts_with("/v3") {
         return rusd_json::errors::response(&EtcdError::TooManyRequests).map(boxed);

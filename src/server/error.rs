@@ -1,11 +1,11 @@
 //! Why the server cannot serve.
 
 use super::limits::RESERVED_FILES;
-use crate::disk::DataDirError;
-use crate::listen::ListenError;
 use crate::node::NodeError;
 use crate::operations::OperationsError;
-use crate::tls::TlsError;
+use rusd_disk::DataDirError;
+use rusd_net::listen::ListenError;
+use rusd_net::tls::TlsError;
 use std::io;
 use thiserror::Error;
 

@@ -1,12 +1,16 @@
 //! Starts the Insight service, and describes the listeners for it.
 
 use super::ServeError;
-use crate::api::insight::{CertificateFile, Setup};
-use crate::config::{AutoCompaction, Config, Security, Urls};
-use crate::http::Origins;
 use crate::node::{Node, Parts};
+use rusd_api::insight::{CertificateFile, Setup};
+use rusd_disk::Replaced;
+use rusd_disk::adoption::{purge_risk, tool_traces};
+use rusd_doctor::facts::Details;
 use rusd_doctor::observed::Exposure;
+use rusd_rpc::http::Origins;
+use rusd_settings::{AutoCompaction, Config, Security, Urls};
 use std::collections::BTreeMap;
+use std::path::Path;
 
 pub(super) fn start(node: &Node, setup: Setup) -> Result<(), ServeError> {
     let started = node.api().start_insight(setup, node.peers().peers);
@@ -65,11 +69,12 @@ pub(super) fn setup(parts: &Parts, origins: &Origins, settings: Compared) -> Set
     Setup {
         exposure,
         certificates: [client, files("peer", &tls.peer, &[&listen.peer_urls])].concat(),
-        command_line: crate::http::metrics::command_line(),
+        command_line: rusd_rpc::http::metrics::command_line(),
         settings,
         node: std::env::var("NODE_NAME").ok().filter(|it| !it.is_empty()),
         data_dir: parts.data_dir.clone(),
         wal_dir: parts.wal_dir.clone(),
+        examine,
         peer_listeners: listen.peer_urls.iter().cloned().collect(),
     }
 }
@@ -92,4 +97,14 @@ fn files(port: &str, security: &Security, urls: &[&Urls]) -> Vec<CertificateFile
     };
     let all = [(leaf, "port", true), (authorities, "CA file", false)];
     all.into_iter().filter_map(file).collect()
+}
+
+fn examine(data_dir: &Path, wal_dir: Option<&Path>) -> Details {
+    let replaced = Replaced::of(data_dir, wal_dir);
+    let shortage = replaced.crowds_the_member().ok().flatten();
+    let mut details = Details::default();
+    details.purge_risk = purge_risk(data_dir, wal_dir);
+    details.tool_traces = Some(tool_traces(data_dir));
+    details.set_aside = shortage.map(|it| (it, replaced.remedy()));
+    details
 }

@@ -2,13 +2,13 @@
 
 use super::ServeError;
 use super::directory::Directory;
-use crate::config::{AutoMembership, Config, InitialClusterState};
-use crate::disk::adoption::{Locked, nearby, purge_risk};
-use crate::disk::membership::MembershipFiles;
-use crate::disk::{DataDir, DataDirError, DiskError, ForceMarker};
 use crate::node::{self, Membership, Node, NodeError, NodeParts, Parts, StartGate};
-use crate::peer::Standing;
-use crate::tls::Connector;
+use rusd_disk::adoption::{Locked, nearby, purge_risk};
+use rusd_disk::membership::MembershipFiles;
+use rusd_disk::{DataDir, DataDirError, DiskError, ForceMarker};
+use rusd_net::tls::Connector;
+use rusd_peer::Standing;
+use rusd_settings::{AutoMembership, Config, InitialClusterState};
 use std::io;
 use std::sync::Arc;
 

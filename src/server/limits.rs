@@ -1,7 +1,6 @@
 //! How the limit of open files is divided between clients, peers, probes and the server's own files.
 
 use super::ServeError;
-use crate::process;
 use rusd_messages::MemoryBudget;
 use tokio::sync::Semaphore;
 
@@ -14,7 +13,7 @@ pub(super) const RESERVED_FILES: u64 = 150;
 
 /// A sixteenth of the files of this process, within bounds.
 pub(super) fn peer_connection_limit() -> usize {
-    let share = process::open_files_limit().and_then(|limit| usize::try_from(limit / 16).ok());
+    let share = rusd_process::open_files_limit().and_then(|limit| usize::try_from(limit / 16).ok());
     share
         .unwrap_or(usize::MAX)
         .clamp(PEER_CONNECTIONS_MIN, PEER_CONNECTIONS_MAX)
@@ -27,7 +26,7 @@ const RESERVE_CONNECTIONS_MAX: usize = 64;
 
 /// A 64th of the files of this process, within bounds.
 pub(super) fn reserve_connections() -> usize {
-    let share = process::open_files_limit().and_then(|limit| usize::try_from(limit / 64).ok());
+    let share = rusd_process::open_files_limit().and_then(|limit| usize::try_from(limit / 64).ok());
     share
         .unwrap_or(usize::MAX)
         .clamp(RESERVE_CONNECTIONS_MIN, RESERVE_CONNECTIONS_MAX)
@@ -48,14 +47,14 @@ pub(super) fn extra_connections() -> usize {
 }
 
 fn connections_by_files() -> Result<usize, ServeError> {
-    match process::open_files_limit() {
+    match rusd_process::open_files_limit() {
         None => Ok(Semaphore::MAX_PERMITS),
         Some(limit) if limit <= RESERVED_FILES => Err(ServeError::OpenFiles { limit }),
         Some(limit) => Ok(usize::try_from(limit - RESERVED_FILES)
             .unwrap_or(usize::MAX)
             .saturating_sub(peer_connection_limit() - PEER_CONNECTIONS_MIN)
             .saturating_sub(2 * (reserve_connections() - RESERVE_CONNECTIONS_MIN))
-            .saturating_sub(process::Pools::of_process().later_files())
+            .saturating_sub(rusd_process::Pools::of_process().later_files())
             .min(Semaphore::MAX_PERMITS)),
     }
 }

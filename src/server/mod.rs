@@ -17,21 +17,20 @@ mod runtimes;
 pub use check::check_files;
 pub use error::ServeError;
 
-use crate::api;
-use crate::config::{Config, MetricsDetail};
-use crate::disk::DataDir;
-use crate::http::health::Waiting;
-use crate::http::{Http, Surface};
-use crate::listen::Placement;
 use crate::node::{InitialRoot, Membership, Node, NodeError, Parts, StartGate};
 use crate::operations::Operations;
-use crate::process::{self, ServiceState, StopSignal};
-use crate::tls::Endpoints;
 use accept::{DRAIN_TIMEOUT, Server, UNARY_DRAIN_TIMEOUT};
 use bind::bind_all;
 use futures_util::future::{Either, FutureExt, OptionFuture, join, select};
 use launch::{Held, membership_error};
 use runtimes::{Runtimes, runtime};
+use rusd_disk::DataDir;
+use rusd_net::listen::Placement;
+use rusd_net::tls::Endpoints;
+use rusd_process::{ServiceState, StopSignal};
+use rusd_rpc::http::health::Waiting;
+use rusd_rpc::http::{Http, Surface};
+use rusd_settings::{Config, MetricsDetail};
 use std::convert::Infallible;
 use std::io;
 use std::pin::pin;
@@ -54,15 +53,15 @@ pub fn run(config: Config) -> Result<Ended, ServeError> {
     let root = InitialRoot::load(&config).map_err(NodeError::Credentials)?;
     // Signals are listened for all the time, also while the start waits for the disk.
     let signals = runtime("signals", 1)?;
-    let mut signal = signals.spawn(process::stop_signal());
-    crate::http::health::init();
-    crate::http::metrics::init();
-    crate::process_metrics::init();
+    let mut signal = signals.spawn(rusd_process::stop_signal());
+    rusd_rpc::http::health::init();
+    rusd_rpc::http::metrics::init();
+    rusd_process::metrics::init();
     let mut parts = Parts::of(config.clone());
-    process::limit_memory(parts.memory_limit_bytes);
+    rusd_process::limit_memory(parts.memory_limit_bytes);
     crate::node::backup::obstacles::report(&config);
     let compared = insight::compared(&config);
-    api::metrics::init(parts.metrics == MetricsDetail::Extensive);
+    rusd_api::metrics::init(parts.metrics == MetricsDetail::Extensive);
     match signals.block_on(select(pin!(restore::if_empty(config.clone())), &mut signal)) {
         Either::Left((claim, _)) => parts.node.continue_claim(claim?),
         Either::Right((signal, _)) => return caught(signal).map(Ended::Signal),
@@ -153,7 +152,7 @@ async fn serve(
     let gate = parts.node.start_gate();
     gate.open(&parts.listen.peer_urls);
     let launch = locked.start(gate.clone(), &connector)?;
-    let copy = crate::disk::witness::is_copy(&parts.data_dir).then_some(&*gate);
+    let copy = rusd_disk::witness::is_copy(&parts.data_dir).then_some(&*gate);
     let (membership, joined) = (launch.membership(), Arc::new(OnceLock::new()));
     let waiting = waiting(&gate, &root, &membership, parts.readyz_peer_links);
     let http =
@@ -176,7 +175,7 @@ async fn serve(
         ended = end.comes() => return ended,
         never = once_waiting(&gate, membership.is_some(), accept_probes) => match never {},
     };
-    process::storage_is_open();
+    rusd_process::storage_is_open();
     insight::start(&node, setup)?;
     tokio::spawn(operations.follow_hangups(node.tuner()));
     // Others may have to be heard before this member has joined them.
@@ -198,7 +197,7 @@ async fn serve(
             let _set_once = joined.set(node.api());
             info!("ready to serve client requests");
             server.serve_clients(listeners, &parts.listen, node.grpc(), &http);
-            process::notify_service_manager(ServiceState::Ready);
+            rusd_process::notify_service_manager(ServiceState::Ready);
             end.comes().await?
         }
     };
@@ -264,8 +263,8 @@ async fn shut_down(ended: Ended, mut server: Server, mut node: Node) {
         info!(signal = signal.name(), "received signal; shutting down");
         node.hand_over().await;
     }
-    if matches!(ended, Ended::Signal(_)) || !process::may_restart() {
-        process::notify_service_manager(ServiceState::Stopping);
+    if matches!(ended, Ended::Signal(_)) || !rusd_process::may_restart() {
+        rusd_process::notify_service_manager(ServiceState::Stopping);
     }
     let deadline = tokio::time::Instant::now() + UNARY_DRAIN_TIMEOUT;
     server.drain_clients().await;

@@ -1,10 +1,10 @@
 //! Restores before a start: `--restore-if-empty`, and the conversion of restored data to another engine.
 
 use super::ServeError;
-use crate::config::{Config, StorageEngine};
-use crate::disk::Restoring;
-use crate::disk::adoption::nearby;
 use crate::node::backup::restore::{alone, named_engine};
+use rusd_disk::Restoring;
+use rusd_disk::adoption::nearby;
+use rusd_settings::{Config, StorageEngine};
 use std::io;
 use std::path::Path;
 

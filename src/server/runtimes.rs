@@ -1,8 +1,8 @@
 //! The runtimes that serve the network. `listen/placement.rs` says why there are several.
 
 use super::{ServeError, disk_waits};
-use crate::listen::{Lane, Placement};
-use crate::process::{self, Pools};
+use rusd_net::listen::{Lane, Placement};
+use rusd_process::Pools;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{io, mem};
@@ -138,7 +138,7 @@ pub(super) fn runtime(name: &str, threads: usize) -> Result<Runtime, ServeError>
         .on_thread_start(disk_waits::hand_over_before_waiting)
         .enable_all();
     // tokio panics if the system refuses a runtime's first thread.
-    process::catch_panic(|| builder.build())
+    rusd_process::catch_panic(|| builder.build())
         .unwrap_or_else(|reason| Err(io::Error::other(reason)))
         .map_err(|source| ServeError::System {
             doing: "start the runtime",

@@ -15,6 +15,7 @@ struct Border {
 
 const ALL: &[&str] = &[
     "src/",
+    "server/",
     "proto/src/",
     "crates/storage/src/",
     "crates/state/src/",
@@ -52,7 +53,7 @@ const BORDERS: &[Border] = &[
     },
     Border {
         name: "std::env::args_os",
-        outside: &["src/", "ctl/src/"],
+        outside: &["src/", "server/", "ctl/src/"],
         home: &["src/bin/rusdutl/"],
         why: "the secrets in it are overwritten: use rusd_command_line::original",
     },
@@ -63,8 +64,8 @@ const BORDERS: &[Border] = &[
         name: "tonic",
         outside: ALL,
         home: &[
-            "src/rpc/", "src/server/dispatch.rs", "proto/src/lib.rs", "proto/src/codec.rs",
-            "src/client.rs", "src/discovery/service.rs", "src/peer/visit.rs",
+            "server/rpc/src/grpc/", "src/server/dispatch.rs", "proto/src/lib.rs", "proto/src/codec.rs",
+            "server/net/src/client.rs", "server/net/src/discovery/service.rs", "server/peer/src/visit.rs",
         ],
         why: "gRPC is one transport",
     },
@@ -78,53 +79,54 @@ const BORDERS: &[Border] = &[
     Border { name: "actix::Recipient", outside: ALL, home: PORTS, why: "actors are known by their ports" },
     Border {
         name: "actix",
-        outside: &["src/", "proto/", "crates/storage/", "crates/state/"],
+        outside: &["src/", "server/", "proto/", "crates/storage/", "crates/state/"],
         home: &[],
         why: "only rooms have actors",
     },
     Border {
         name: "rusd_snapshot",
-        outside: &["src/"],
+        outside: SERVER,
         // A rescue starts the actor before there is a node.
-        home: &["src/node/", "src/disk/", "src/peer/snapshot/handle.rs"],
+        home: &["src/node/", "server/disk/src/", "server/peer/src/snapshot/handle.rs"],
         why: "only the node knows concrete actors",
     },
-    Border { name: "rusd_auth", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
-    Border { name: "rusd_backup", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
+    Border { name: "rusd_auth", outside: SERVER, home: WIRING, why: "only the node knows concrete actors" },
+    Border { name: "rusd_backup", outside: SERVER, home: WIRING, why: "only the node knows concrete actors" },
     Border {
         name: "object_store",
         outside: ALL,
         home: &["crates/backup-archive/src/store/"],
         why: "the archive hides its client",
     },
-    Border { name: "rusd_raft", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
-    Border { name: "rusd_mvcc", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
-    Border { name: "rusd_watch", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
-    Border { name: "rusd_lease", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
-    Border { name: "rusd_compactor", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
+    Border { name: "rusd_raft", outside: SERVER, home: WIRING, why: "only the node knows concrete actors" },
+    Border { name: "rusd_mvcc", outside: SERVER, home: WIRING, why: "only the node knows concrete actors" },
+    Border { name: "rusd_watch", outside: SERVER, home: WIRING, why: "only the node knows concrete actors" },
+    Border { name: "rusd_lease", outside: SERVER, home: WIRING, why: "only the node knows concrete actors" },
+    Border { name: "rusd_compactor", outside: SERVER, home: WIRING, why: "only the node knows concrete actors" },
     Border {
         name: "rusd_consistency",
-        outside: &["src/"],
+        outside: SERVER,
         // The second one keeps public items of earlier releases. The third calls pure functions only.
-        home: &["src/node/", "src/peer/standalone.rs", "src/peer/comparison.rs"],
+        home: &["src/node/", "server/peer/src/standalone.rs", "server/peer/src/comparison.rs"],
         why: "only the node knows concrete actors",
     },
-    Border { name: "rusd_members", outside: &["src/"], home: WIRING, why: "only the node knows concrete actors" },
+    Border { name: "rusd_members", outside: SERVER, home: WIRING, why: "only the node knows concrete actors" },
 ];
 
+const SERVER: &[&str] = &["src/", "server/"];
 const GATE: &[&str] = &["actors/raft/src/gate/"];
 const HTTP: &[&str] = &[
-    "src/client.rs",
-    "src/rpc/",
-    "src/http/",
-    "src/listen/",
-    "src/peer/",
+    "server/net/src/client.rs",
+    "server/rpc/src/grpc/",
+    "server/rpc/src/http/",
+    "server/net/src/listen/",
+    "server/peer/src/",
     "src/server/dispatch.rs",
     "src/server/proxy/grpc.rs",
 ];
 const PORTS: &[&str] = &["actors/messages/src/transport/"];
 /// The disk opens the log and readies the engine for the actors.
-const WIRING: &[&str] = &["src/node.rs", "src/node/", "src/disk/"];
+const WIRING: &[&str] = &["src/node.rs", "src/node/", "server/disk/src/"];
 
 /// File, a part of the finding, why.
 #[rustfmt::skip]
@@ -132,7 +134,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("crates/backup-archive/src/store/transfer.rs", "http", "the client of S3 watches the progress of each request"),
     ("crates/backup-archive/src/store/checksum.rs", "http", "the checksum is a header of the request"),
     ("crates/backup-archive/src/lib.rs", "store::", "its own module, not the crate"),
-    ("src/config/auth.rs", "rusd_auth::SignMethod", "the type of a public setting, not the actor"),
+    ("server/settings/src/auth.rs", "rusd_auth::SignMethod", "the type of a public setting, not the actor"),
     ("crates/storage/src/engine/mod.rs", "sled::Sled::open", "the adapter, not the crate"),
     ("crates/storage/src/engine/mod.rs", "redb::Redb::open", "the adapter, not the crate"),
     ("crates/storage/src/engine/mod.rs", "store::Store::open", "the adapter, not the crate"),
@@ -185,7 +187,7 @@ fn borders_are_kept() {
 fn a_crossing_is_reported() {
     for (path, text) in [
         (
-            "src/api/services/kv.rs",
+            "server/api/src/services/kv.rs",
             "use tonic as t; fn f(_: t::Status) {}",
         ),
         (
@@ -197,18 +199,21 @@ fn a_crossing_is_reported() {
             "mod sled; fn f() { ::sled::open(p) }",
         ),
         ("crates/state/src/machine.rs", "use sled::Db;"),
-        ("src/api/services/kv.rs", "use tonic::Status;"),
+        ("server/api/src/services/kv.rs", "use tonic::Status;"),
         (
-            "src/api/services/watch/mod.rs",
+            "server/api/src/services/watch/mod.rs",
             "fn f() -> Result<(), tonic::Status> { g() }",
         ),
-        ("src/api/services/kv.rs", "fn f(r: http::Request<()>) {}"),
         (
-            "src/rpc/kv.rs",
+            "server/api/src/services/kv.rs",
+            "fn f(r: http::Request<()>) {}",
+        ),
+        (
+            "server/rpc/src/grpc/kv.rs",
             "fn metrics() { rusd_raft::start(a, b) } // metrics",
         ),
-        ("src/api/auth/login.rs", "use rusd_auth::Passwords;"),
-        ("src/rpc/kv.rs", "use rusd_watch::{hub, wire};"),
+        ("server/api/src/auth/login.rs", "use rusd_auth::Passwords;"),
+        ("server/rpc/src/grpc/kv.rs", "use rusd_watch::{hub, wire};"),
         ("actors/lease/src/timer.rs", "use actix::{Actor, Addr};"),
         ("actors/watch/src/hub.rs", "use actix::*;"),
         (
@@ -230,14 +235,14 @@ fn what_stands_at_home_is_not_reported() {
             "crates/storage/src/engine/redb/mod.rs",
             "use redb::Database;",
         ),
-        ("src/rpc/kv.rs", "use tonic::Status;"),
+        ("server/rpc/src/grpc/kv.rs", "use tonic::Status;"),
         ("src/node/graph.rs", "fn f() { rusd_raft::start(a, b) }"),
         (
-            "src/config/model.rs",
+            "server/settings/src/model.rs",
             "/// `sled::Db`\nfn f() { \"redb::Database\"; }",
         ),
         (
-            "src/api/services/kv.rs",
+            "server/api/src/services/kv.rs",
             "#[cfg(test)] mod tests { use tonic::Status; }",
         ),
     ] {

@@ -4,7 +4,7 @@ use crate::tree::{Source, Violation};
 use crate::{assert_only, sources};
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
-const HOME: &str = "src/api/context.rs";
+const HOME: &str = "server/api/src/context.rs";
 
 /// The released fields. Callers build a `Context` with a struct literal, so a new field also breaks them.
 const FIELDS: &str = "cluster member versions limits proposer request_ids connections strict_reconfig_check \
@@ -64,7 +64,7 @@ fn growth(source: &Source) -> Vec<Violation> {
 #[test]
 fn context_gains_no_field_and_no_impl_in_another_file() {
     let mut sources = sources();
-    sources.retain(|source| source.path.starts_with("src/") && !source.is_test());
+    sources.retain(|source| source.is_server() && !source.is_test());
     assert!(sources.iter().any(|source| source.path == HOME));
     assert_only(&sources.iter().flat_map(growth).collect::<Vec<_>>(), []);
 }
@@ -78,10 +78,18 @@ fn growth_of_context_is_reported() {
             2,
         ),
         (HOME, "struct Context { clock: C } impl Context {}", 0),
-        ("src/api/services/kv.rs", "impl Context { fn f() {} }", 1),
-        ("src/peer/x.rs", "mod m { impl T for api::Context {} }", 1),
         (
-            "src/api/services/kv.rs",
+            "server/api/src/services/kv.rs",
+            "impl Context { fn f() {} }",
+            1,
+        ),
+        (
+            "server/peer/src/x.rs",
+            "mod m { impl T for api::Context {} }",
+            1,
+        ),
+        (
+            "server/api/src/services/kv.rs",
             "fn f(_: impl T) -> &Context { g() }",
             0,
         ),

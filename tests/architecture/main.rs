@@ -5,7 +5,7 @@
 //! tree     the sources as tokens: names, calls, functions
 //! purity   cores know no runtime, clock, file, thread, environment, network, metric
 //! layers   who may depend on whom, by folder and by crate
-//! modules  the order of the modules of src
+//! modules  the order of the modules inside the crates of the server
 //! borders  what is named in one place only: engines, actors, transports, unsafe
 //! cells    shared cells gain no field without a reason, and RaftStatus names its writers
 //! context  api::Context gains no field, and has methods in one file only

@@ -6,7 +6,7 @@ use crate::{assert_only, sources};
 /// The owners of the limit, and the programs that are no member.
 const OWNERS: &[&str] = &[
     "actors/messages/src/memory/",
-    "src/process/",
+    "server/process/src/",
     "proxy/",
     "fuzz/",
 ];
@@ -48,7 +48,7 @@ fn a_new_refusal_is_counted() {
     // The first only recognizes one. The pool has counted that of the second.
     let known = [
         "actors/lease/src/actor.rs",
-        "src/listen/memory/receiving.rs",
+        "server/net/src/listen/memory/receiving.rs",
     ];
     let mut found = all(REFUSING);
     found.retain(|it| !known.contains(&&*it.path));

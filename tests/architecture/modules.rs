@@ -1,30 +1,28 @@
-//! The modules of `src` have an order, and each uses only those before it. So they have no cycle.
+//! Some crates have several large modules. These have an order, and each uses only those before it.
 
 use crate::tree::{Source, Violation, names};
 
 #[rustfmt::skip]
-const ORDER: &[&str] = &[
-    "config", "reload", "logging", "net", "audit", "process", "process_metrics", "tls", "client", "listen", "discovery",
-    "disk", "api", "rpc", "http", "peer", "node", "operations", "server",
+const ORDERS: &[(&str, &[&str])] = &[
+    ("src/", &["storage", "node", "operations", "server"]),
+    ("server/net/src/", &["reload", "tls", "client", "listen", "discovery"]),
+    ("server/process/src/", &["logging", "audit", "metrics"]),
+    ("server/rpc/src/", &["grpc", "http"]),
 ];
 
-/// The roots of the library and of the programs.
-const ROOTS: &[&str] = &["lib", "main", "sled_sync", "bin"];
-
 fn upward_uses(source: &Source) -> Vec<Violation> {
-    let rank = |module: &str| ORDER.iter().position(|it| *it == module);
-    let path = source.path.strip_prefix("src/");
-    let module = path.and_then(|it| it.split(['/', '.']).next());
-    let Some(module) = module.filter(|it| !ROOTS.contains(it) && !source.is_test()) else {
+    let place = ORDERS.iter().find_map(|(folder, order)| {
+        let module = source.path.strip_prefix(folder)?.split(['/', '.']).next()?;
+        let own = order.iter().position(|it| *it == module)?;
+        Some((module, &order[own + 1..]))
+    });
+    let Some((module, later)) = place.filter(|_| !source.is_test()) else {
         return Vec::new();
-    };
-    let Some(own) = rank(module) else {
-        return vec![source.at(1, format!("add {module} to the order of the modules"))];
     };
     names(source.product())
         .into_iter()
         .filter(|name| match &name.segments[..] {
-            [root, used, ..] if root == "crate" => rank(used).is_none_or(|it| it > own),
+            [root, used, ..] => root == "crate" && later.contains(&used.as_str()),
             _ => false,
         })
         .map(|name| source.at(name.line, format!("{name} is not below {module}")))
@@ -38,16 +36,10 @@ fn modules_use_only_those_below_them() {
 }
 
 #[test]
-fn an_upward_use_a_re_export_and_an_unlisted_module_are_reported() {
+fn an_upward_use_is_reported() {
     let found = |path, text| upward_uses(&Source::new(path, text)).len();
-    assert_eq!(
-        found("src/disk/log.rs", "use crate::{config, peer::Survey};"),
-        1
-    );
-    assert_eq!(
-        found("src/tls/mod.rs", "fn f() { crate::traces::is_on() }"),
-        1
-    );
-    assert_eq!(found("src/new.rs", ""), 1);
-    assert_eq!(found("src/node.rs", "use crate::disk::DataDir;"), 0);
+    let both = "use crate::{reload, listen::Share};";
+    assert_eq!(found("server/net/src/tls/mod.rs", both), 1);
+    assert_eq!(found("server/net/src/discovery/srv.rs", both), 0);
+    assert_eq!(found("src/node.rs", "fn f() { crate::server::run() }"), 1);
 }

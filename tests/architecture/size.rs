@@ -15,7 +15,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("actors/raft/benches/log.rs", "fn closed_loop", "one measurement, told in order"),
     ("actors/watch/benches/hub.rs", "fn fan_out", "one measurement, told in order"),
     ("actors/watch/tests/integration/model.rs", "fn perform", "an arm for each operation"),
-    ("src/api/testing.rs", "fn with_quota", "wires a port to each neighbour"),
+    ("server/api/src/testing.rs", "fn with_quota", "wires a port to each neighbour"),
     ("crates/state/tests/integration/scripts.rs", "fn run", "an arm for each command"),
     ("crates/storage/benches/mvcc.rs", "fn mvcc", "one group of measurements"),
     ("crates/storage/tests/integration/scripts.rs", "fn run", "an arm for each command"),

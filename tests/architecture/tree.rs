@@ -51,6 +51,11 @@ impl Source {
         folder("tests/") || folder("benches/") || folder("fuzz/") || self.is_test_module
     }
 
+    /// Whether it belongs to the program or to a crate of `server`.
+    pub fn is_server(&self) -> bool {
+        self.path.starts_with("src/") || self.path.starts_with("server/")
+    }
+
     pub fn at(&self, line: usize, what: impl Into<String>) -> Violation {
         Violation {
             path: self.path.clone(),
@@ -130,7 +135,7 @@ fn test_modules(source: &Source) -> Vec<String> {
 
 fn is_cfg_test(attribute: &Group) -> bool {
     let text: String = attribute.stream().to_string().split_whitespace().collect();
-    text == "cfg(test)"
+    text == "cfg(test)" || text == r#"cfg(any(test,feature="testing"))"#
 }
 
 /// Drops each item that follows `#[cfg(test)]`, through its closing brace or semicolon.
@@ -447,8 +452,11 @@ mod tests {
     #[test]
     fn a_module_may_be_a_test_as_a_whole() {
         let text = "mod a; #[cfg(test)] pub(crate) mod testing; #[cfg(test)] mod tests {}";
-        let found = test_modules(&Source::new("src/api/mod.rs", text));
-        assert_eq!(found, ["src/api/testing.rs", "src/api/testing/mod.rs"]);
+        let found = test_modules(&Source::new("server/api/src/lib.rs", text));
+        assert_eq!(
+            found,
+            ["server/api/src/testing.rs", "server/api/src/testing/mod.rs"]
+        );
         let found = test_modules(&Source::new("src/index/tree.rs", "#[cfg(test)] mod tests;"));
         assert_eq!(found[0], "src/index/tree/tests.rs");
     }

@@ -9,8 +9,8 @@ use crate::support::{self, PATIENCE, READY, Server, data_file, free_port, live, 
 use crate::transfer::{SHORT_LOG, cut_log};
 use etcd_client::{Client, Member, MemberAddOptions};
 use http::HeaderMap;
-use rusd::peer::credential::Credential;
 use rusd_messages::{ClusterId, MemberId};
+use rusd_peer::credential::Credential;
 use rusd_proto::Incarnation;
 use rusd_raft::Log;
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};

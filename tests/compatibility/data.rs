@@ -239,7 +239,7 @@ async fn directories_with_a_compressed_log_open() {
     open_all("log-3", &["store"]).await;
 }
 
-/// The first build with `SYNCED`. An extracted witness is a copy, so `src/disk/witness/tests.rs` reads its text.
+/// The first build with `SYNCED`. An extracted witness is a copy, so `server/disk/src/witness/tests.rs` reads its text.
 #[tokio::test(flavor = "multi_thread")]
 async fn directories_with_a_witness_open_whole() {
     open_all("witness-1", &["store"]).await;

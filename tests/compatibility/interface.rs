@@ -4,7 +4,7 @@
 //! that it can fail.
 
 use crate::support::{self, Options, PATIENCE, Server};
-use rusd::config::{self, Action, ConfigError};
+use rusd_settings::{Action, ConfigError};
 use std::collections::{BTreeSet, HashMap};
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -29,7 +29,7 @@ fn check(kind: &str, absent: &str, mut exists: impl FnMut(&str) -> bool) {
 fn load(args: &[&str], variable: Option<&str>, file: &str) -> Result<String, ConfigError> {
     let env = variable.map(|name| (name.to_owned(), "1".to_owned()));
     let args = args.iter().map(OsString::from);
-    match config::load_with(args, env.into_iter(), &|_| Ok(file.to_owned()))? {
+    match rusd_settings::load_with(args, env.into_iter(), &|_| Ok(file.to_owned()))? {
         Action::Serve(_, warnings) => Ok(warnings.iter().map(ToString::to_string).collect()),
         _ => Ok(String::new()),
     }

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use rusd::config::{Action, Config, Warning, flags, load, render};
+use rusd_settings::{Action, Config, Warning, flags, load, render};
 
 fn repository(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
@@ -88,7 +88,7 @@ fn f01_help_lists_every_flag() {
     for flag in flags::all() {
         assert!(help.contains(&format!("--{} ", flag.name)), "{}", flag.name);
     }
-    same("tests/scripts/help.txt", &rusd::config::help::help());
+    same("tests/scripts/help.txt", &rusd_settings::help::help());
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
 use proptest::prelude::*;
-use rusd::config::{Action, flags, load_with};
+use rusd_settings::{Action, flags, load_with};
 
 /// Any flag's name in any of the spellings, or something near it.
 fn name() -> impl Strategy<Value = String> {

@@ -4,7 +4,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use rusd::config::{Action, ConfigError, Summary, load_with, system_resolver};
+use rusd_settings::{Action, ConfigError, Summary, load_with, system_resolver};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io;

@@ -1,6 +1,6 @@
 //! What a failed restore leaves in its directories.
 
-use rusd::disk::{DataDir, OfflineError, Restoring};
+use rusd_disk::{DataDir, OfflineError, Restoring};
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::{ClusterId, MemberId};
 use rusd_raft::{Log, LogConfig};

@@ -13,7 +13,7 @@ use std::io;
 use std::path::Path;
 
 use goldenscript::{Argument, Command, Runner};
-use rusd::config::{Action, Config, ConfigError, load_with};
+use rusd_settings::{Action, Config, ConfigError, load_with};
 
 #[derive(Default)]
 struct Loader {

@@ -1,6 +1,6 @@
-//! The table of `src/disk/small_files.rs` describes real directories, and rusd deletes no file that it has not made.
+//! The table of `server/disk/src/small_files.rs` describes real directories, and rusd deletes no file that it has not made.
 
-#[path = "../../src/disk/small_files.rs"]
+#[path = "../../server/disk/src/small_files.rs"]
 mod table;
 
 use crate::support::{self, Options, Server};

@@ -44,6 +44,7 @@ pub mod reader;
 pub mod renewer;
 mod seldom;
 pub mod snapshot;
+pub mod space;
 pub mod start_gate;
 mod timed;
 mod transport;

@@ -5,7 +5,7 @@ use clap::builder::{
     BoolishValueParser, OsStringValueParser, PossibleValuesParser, TypedValueParser,
 };
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
-use rusd::config::{InitialCluster, Urls, parse_duration, parse_int, parse_uint};
+use rusd_settings::{InitialCluster, Urls, parse_duration, parse_int, parse_uint};
 use rusd_storage::engine::EngineKind;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

@@ -3,7 +3,7 @@
 use crate::cli::Args;
 use crate::output::{Field, print, size, with_progress};
 use crate::{Result, events};
-use rusd::disk::{Offline, OfflineError, Replaced};
+use rusd_disk::{Offline, OfflineError, Replaced};
 use rusd_storage::engine::EngineKind;
 use std::path::Path;
 use std::time::Instant;

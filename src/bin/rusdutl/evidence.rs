@@ -3,9 +3,9 @@
 use crate::Result;
 use crate::cli::Args;
 use crate::source::{HashCheck, at, open_wal};
-use rusd::config::Urls;
 use rusd_etcd_files::adoption::{Pair, check_pair, closer_member};
 use rusd_etcd_files::wal::Tail;
+use rusd_settings::Urls;
 use rusd_state::StateMachine;
 use rusd_storage::ReadAt;
 use std::fmt::Display;

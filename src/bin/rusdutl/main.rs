@@ -37,7 +37,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 fn main() -> ExitCode {
-    rusd::process::make_files_private();
+    rusd_process::make_files_private();
     print_fatal_errors();
     let matches = cli::parse(std::env::args_os()).unwrap_or_else(|error| {
         if error.use_stderr() {

@@ -3,7 +3,7 @@
 use crate::cli::{self, Args};
 use crate::snapshot::data_dir;
 use crate::{Result, words};
-use rusd::disk::Restoring;
+use rusd_disk::Restoring;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};

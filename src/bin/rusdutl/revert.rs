@@ -5,7 +5,7 @@ use crate::directory::data_dir;
 use crate::output::{Field, print, size, with_progress};
 use crate::quota::Need;
 use crate::{Result, events};
-use rusd::disk::{Revert, RevertError};
+use rusd_disk::{Revert, RevertError};
 use rusd_proto::shell;
 use std::path::PathBuf;
 

@@ -6,13 +6,13 @@ use crate::output::{Field, print, size, with_progress};
 use crate::quota::Need;
 use crate::source::{HashCheck, Source, at};
 use crate::{Result, events, mark};
-use rusd::config::InitialCluster;
-use rusd::disk::Restoring;
 use rusd_backup_archive::Archive;
+use rusd_disk::Restoring;
 use rusd_etcd_files::{Checksum, Export, Image, Status, refound, snapshot_of};
 use rusd_proto::derived_ids;
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::{ClusterId, MemberId};
+use rusd_settings::InitialCluster;
 use rusd_state::StateMachine;
 use rusd_storage::At;
 use rusd_storage::engine::EngineOptions;
@@ -53,7 +53,7 @@ fn founders(args: Args<'_>) -> Result<(Vec<Member>, ClusterId, MemberId)> {
     let initial: &InitialCluster = args.get("initial-cluster")?;
     let advertised = args.get("initial-advertise-peer-urls")?;
     let check =
-        rusd::net::check_with_names(|resolve| initial.check_member(name, advertised, resolve));
+        rusd_net::check_with_names(|resolve| initial.check_member(name, advertised, resolve));
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.enable_time().build()?.block_on(check)?;
     let members = initial.founders(args.get::<String>("initial-cluster-token")?);

@@ -4,7 +4,7 @@ use crate::Result;
 use crate::cli::Args;
 use crate::evidence::Verdict;
 use crate::output::with_progress;
-use rusd::disk::{OfflineError, Stopped};
+use rusd_disk::{OfflineError, Stopped};
 use rusd_etcd_files::adoption::{Pair, PairError, check_pair};
 use rusd_etcd_files::wal::Tail;
 use rusd_etcd_files::{BackupError, Image, Progress, Status, digests};

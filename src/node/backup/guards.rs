@@ -1,8 +1,8 @@
 //! The guards by which the backup gives way to the member: for disk space, for memory, and for compactions.
 
-use crate::process::MemoryUse;
 use rusd_backup_archive::{ArchiveError, Guard};
 use rusd_messages::MemoryBudget;
+use rusd_process::MemoryUse;
 use rusd_storage::engine::Volume;
 use rusd_storage::{ReadAt, ReadView, Views};
 use std::path::{Path, PathBuf};

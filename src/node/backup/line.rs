@@ -1,9 +1,9 @@
 //! Chooses the line of the archive that an unattended restore may take: the only one that has this cluster's members.
 
 use super::restore::Result;
-use crate::config::Config;
 use rusd_backup_archive::{Archive, Target};
 use rusd_proto::etcdserverpb::Member;
+use rusd_settings::Config;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};

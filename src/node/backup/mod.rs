@@ -11,10 +11,6 @@ use super::clock::{COARSE_TICK, unix_ms};
 use super::graph::Unlinked;
 use super::millis;
 use super::threads::Threads;
-use crate::config;
-use crate::disk::lineage::{Stored, archived};
-use crate::disk::{self, DataDir, Disk};
-use crate::peer::{Archives, Peers};
 use placement::Placement;
 pub(super) use presence::has_backup;
 use rusd_backup::{
@@ -23,12 +19,15 @@ use rusd_backup::{
 use rusd_backup_archive::plan::Policy;
 use rusd_backup_archive::segment::{Compaction, Entry, Mark, Segment};
 use rusd_backup_archive::{Anchor, ArchiveError, Guard, Provenance, Result, base};
+use rusd_disk::lineage::{Stored, archived};
+use rusd_disk::{DataDir, Disk};
 use rusd_messages::backup::BackUp;
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::mvcc::{Digest, DigestAt, PinState};
 use rusd_messages::raft::ReadIndex;
 use rusd_messages::{Clock, Index, Port, RaftStatus, Reply, Stop, Tick};
 use rusd_mvcc::Publications;
+use rusd_peer::{Archives, Peers};
 use rusd_raft::log::reader::LogReader;
 use rusd_storage::ReadAt;
 use std::io;
@@ -42,7 +41,7 @@ const COMPACTIONS_RECORDED: usize = 2;
 
 /// What the backup is told.
 pub(super) struct BackupParts {
-    pub config: config::Backup,
+    pub config: rusd_settings::Backup,
     /// Identifies the timelines that this process claims.
     pub claim_id: u64,
     pub learners_max: u32,
@@ -61,7 +60,7 @@ pub(super) fn prepare(parts: Option<BackupParts>, disk: &Disk, data_dir: &DataDi
             member: disk.identity.member.0,
             cluster: disk.identity.cluster.0,
             claim_id: parts.claim_id,
-            restored_from: disk::restored_from(data_dir),
+            restored_from: rusd_disk::restored_from(data_dir),
             policy: Policy {
                 interval_ms: millis(parts.config.interval),
                 retention_ms: parts.config.retention.map(millis),
@@ -84,7 +83,7 @@ impl Prepared {
         let Some((parts, config, log, store, placement)) = self.0 else {
             return Ok(Running(None, Arc::default()));
         };
-        let config::Backup {
+        let rusd_settings::Backup {
             location,
             interval,
             recipients,
@@ -95,7 +94,7 @@ impl Prepared {
         info!(url = %location, encrypted = !recipients.is_empty(), "continuous backup is enabled");
         let mut options = Options::default();
         options.verify_interval_ms = verify_interval.map(millis);
-        let stored = disk::lineage::read(&store);
+        let stored = rusd_disk::lineage::read(&store);
         let identity = identities.pop();
         options.lineage = stored.lineage;
         let archives = Arc::<Archives>::default();

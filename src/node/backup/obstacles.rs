@@ -1,10 +1,10 @@
 //! Finds the settings with which a backup works today, and could not be restored when it is needed.
 
-use crate::config::{Config, InitialClusterState};
 use prometheus::IntGaugeVec;
 use rusd_backup_archive::Identities;
 use rusd_messages::metrics::gauges;
 use rusd_proto::etcdserverpb::Member;
+use rusd_settings::{Config, InitialClusterState};
 use std::path::Path;
 use std::sync::LazyLock;
 use tracing::warn;

@@ -1,11 +1,11 @@
 //! Where this member's archive is, and how long it is kept. `doctor` compares that between members.
 
 use super::guards;
-use crate::config::Backup;
-use crate::disk::DataDir;
 use prometheus::{Gauge, IntGauge};
 use rusd_backup_archive::Result;
+use rusd_disk::DataDir;
 use rusd_messages::metrics::{float_gauge, gauge};
+use rusd_settings::Backup;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;

@@ -2,17 +2,17 @@
 
 use super::line;
 use super::obstacles::sole_member;
-use crate::config::{Config, StorageEngine};
-use crate::disk::Restoring;
 use rusd_backup_archive::{
     Access, Archive, Claim, Descent, Identities, Objects, Point, Provenance, Restored, Store,
     Target, Tie, Tip, time,
 };
+use rusd_disk::Restoring;
 use rusd_etcd_files::refound;
 use rusd_members::autopilot::{Listing, Owner, RestorePoint};
 use rusd_proto::derived_ids;
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::{ClusterId, MemberId};
+use rusd_settings::{Config, StorageEngine};
 use rusd_storage::engine::EngineKind;
 use std::num::NonZeroU64;
 use tracing::{info, warn};
@@ -239,7 +239,7 @@ fn restore(
     );
     let engine = named_engine(config.storage.engine).unwrap_or(EngineKind::FOR_NEW_DATA);
     let (path, wal_dir) = (&config.member.data_dir, config.member.wal_dir.as_deref());
-    let options = crate::disk::engine_options(&config.storage, engine);
+    let options = rusd_disk::engine_options(&config.storage, engine);
     let dir = Restoring::begin_unattended(path, wal_dir, &options)?;
     let mut fill = || -> Result<_> {
         // The claim fails if another cluster starts a timeline after the listing.

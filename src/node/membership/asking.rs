@@ -2,11 +2,11 @@
 
 use super::Membership;
 use super::cluster::member_of;
-use crate::config::EtcdUrl;
-use crate::peer::Greeted;
 use futures_util::future::join_all;
 use rusd_members::PilotMessage;
 use rusd_members::autopilot::{Answer, Input, Target};
+use rusd_peer::Greeted;
+use rusd_settings::EtcdUrl;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +49,7 @@ impl Membership {
     async fn discover(&self, deadline: Instant) -> Result<Vec<Answer>, String> {
         let url = self.settings.discovery.as_ref().ok_or("it is not set")?;
         let (host, port) = url.host().zip(url.port()).ok_or("it has no host")?;
-        let addresses = timeout_at(deadline, crate::net::lookup(host, port)).await;
+        let addresses = timeout_at(deadline, rusd_net::lookup(host, port)).await;
         let addresses = addresses.map_err(|_| format!("the lookup of {host} has timed out"))?;
         let mut addresses = addresses.map_err(|error| error.to_string())?;
         if !(1..=ADDRESSES_MAX).contains(&addresses.len()) {

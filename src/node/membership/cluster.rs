@@ -1,9 +1,9 @@
 //! Reads and changes the running cluster.
 
 use super::{Membership, sorted};
-use crate::api::{Context, Steering};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
+use rusd_api::{Context, Steering};
 use rusd_doctor::facts::PeerFault;
 use rusd_members::PilotMessage;
 use rusd_members::autopilot::{Member, Refusal, View};
@@ -24,7 +24,7 @@ const TOKEN_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct Cluster {
     pub(super) context: Arc<Context>,
     pub(super) intent: IntentView,
-    pub(super) peers: Arc<crate::peer::Peers>,
+    pub(super) peers: Arc<rusd_peer::Peers>,
 }
 
 pub(super) fn member_of(member: &pb::Member) -> Member {

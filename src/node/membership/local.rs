@@ -2,17 +2,17 @@
 
 use super::Membership;
 use super::cluster::record_of;
-use crate::config::Urls;
-use crate::disk::membership::Result;
 use crate::node::backup::restore;
 use crate::node::start_gate::Refused;
 use crate::node::{Parts, threads};
-use crate::peer::Survey;
+use rusd_disk::membership::Result;
 use rusd_members::autopilot::{Listing, Member, Notes, Owner, Proposal, Source};
 use rusd_members::start_gate::Verdict;
 use rusd_messages::{ClusterId, MemberId};
+use rusd_peer::Survey;
 use rusd_proto::etcdserverpb as pb;
 use rusd_raft::{Bootstrap, Identity};
+use rusd_settings::Urls;
 use std::sync::Arc;
 
 impl Membership {

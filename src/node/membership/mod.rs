@@ -10,16 +10,12 @@ mod volumes;
 
 use super::start_gate::Passage;
 use super::{Node, NodeParts, StartGate, millis};
-use crate::config::{AutoMembership, Config};
-use crate::disk::membership::MembershipFiles;
-use crate::peer::Greeter;
-use crate::process;
-use crate::tls::{self, Connector};
 use actix_rt::{Arbiter, System};
 use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use rusd_disk::membership::MembershipFiles;
 use rusd_members::autopilot::{
     self, ArchiveRules, Autopilot, Effect, Found, Input, Listed, Owner, Report, Task,
 };
@@ -27,8 +23,11 @@ use rusd_members::start_gate::Candidate;
 use rusd_members::{PilotLinks, PilotMessage};
 use rusd_messages::cells::peer_health::MemberList;
 use rusd_messages::{Clock, Delivery, Port};
+use rusd_net::tls::{self, Connector};
+use rusd_peer::Greeter;
 use rusd_proto::member_json::MemberJson;
 use rusd_proto::rusdpb::MembershipStatus;
+use rusd_settings::{AutoMembership, Config};
 use std::io;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
@@ -76,7 +75,7 @@ fn sorted(mut urls: Vec<String>) -> Vec<String> {
 }
 
 fn core_config(config: &Config, settings: &AutoMembership) -> autopilot::Config {
-    let listed = |(name, urls): (&str, &crate::config::Urls)| Listed {
+    let listed = |(name, urls): (&str, &rusd_settings::Urls)| Listed {
         name: name.to_owned(),
         urls: sorted(urls.to_strings()),
     };
@@ -130,7 +129,7 @@ impl Membership {
             }
             found => found,
         };
-        process::allow_restart(true);
+        rusd_process::allow_restart(true);
         // The core asks the listed members itself.
         let candidate = Candidate {
             is_sole: config.cluster.initial.members().count() == 1,
@@ -324,7 +323,7 @@ impl Membership {
         match (&report.state, report.owner.history) {
             // The data has been set aside.
             (autopilot::State::Unusable { .. }, _) => {}
-            (_, 0) => process::allow_restart(false),
+            (_, 0) => rusd_process::allow_restart(false),
             _ => self
                 .files
                 .mark(report.owner, true)

@@ -1,8 +1,7 @@
 //! Restarts the process when data arrives in its directories. It has decided everything without that data.
 
 use super::{Membership, TICKS_PER_ELECTION};
-use crate::disk::arrivals::{Arrivals, Stage};
-use crate::process;
+use rusd_disk::arrivals::{Arrivals, Stage};
 use rusd_members::autopilot::State;
 use std::sync::Arc;
 use tracing::warn;
@@ -47,8 +46,8 @@ impl Membership {
             false => warn!(%path, "data has appeared since the start"),
         }
         // An orderly stop would write into the directory that has arrived.
-        process::restart_if_allowed();
-        if !process::may_restart() {
+        rusd_process::restart_if_allowed();
+        if !rusd_process::may_restart() {
             let error = format!("{path} has other data than at the start: start the member again");
             self.stage.send_modify(|it| it.end = Some(Err(error)));
         }

@@ -1,12 +1,12 @@
 //! Where a proxy listens, and which endpoints it forwards to.
 
 use super::flags::Flags;
-use crate::config::{EtcdUrl, Scheme, Security};
-use crate::listen::{Address, Listener, SocketOptions};
-use crate::tls::Connector;
-use crate::{discovery, net};
 use futures_util::future::join_all;
+use rusd_net::discovery;
+use rusd_net::listen::{Address, Listener, SocketOptions};
+use rusd_net::tls::Connector;
 use rusd_proxy::gateway::Endpoint;
+use rusd_settings::{EtcdUrl, Scheme, Security};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 use tracing::{info, warn};
@@ -38,7 +38,7 @@ pub(super) async fn bind(flag: &str, url: &EtcdUrl) -> Result<Listener, String> 
         (Some(path), _) => Address::Unix(path.to_owned()),
         (None, "") => Address::Tcp((Ipv4Addr::UNSPECIFIED, port).into()),
         (None, host) => {
-            let found = net::lookup(host, port)
+            let found = rusd_net::lookup(host, port)
                 .await
                 .map_err(|error| format!("--{flag}: {error}"))?;
             let first = found.into_iter().min_by_key(SocketAddr::is_ipv6);
@@ -103,7 +103,7 @@ async fn leads_to(url: &EtcdUrl, listener: &Listener) -> bool {
     let (Some(own), Some(host)) = (own, url.host()) else {
         return false;
     };
-    let found = net::lookup(host, own.port()).await.unwrap_or_default();
+    let found = rusd_net::lookup(host, own.port()).await.unwrap_or_default();
     found
         .iter()
         .any(|it| *it == own || (own.ip().is_unspecified() && it.ip().is_loopback()))

@@ -1,7 +1,7 @@
 //! The command lines of `gateway start` and `grpc-proxy start`. As in etcd, they have no variables and no file.
 
-use crate::config::{KeyPair, parse_bool, parse_duration};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use rusd_settings::{KeyPair, parse_bool, parse_duration};
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -2,11 +2,11 @@
 
 use super::flags::Flags;
 use super::{Failure, addresses, security};
-use crate::config::Security;
-use crate::listen;
-use crate::process::{self, ServiceState};
 use crate::server::limits::connection_limit;
+use rusd_net::listen;
+use rusd_process::ServiceState;
 use rusd_proxy::gateway::Gateway;
+use rusd_settings::Security;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
@@ -46,7 +46,7 @@ pub(super) async fn serve(flags: &Flags, mut stop: watch::Receiver<bool>) -> Res
         endpoints = urls,
         "ready to proxy client requests"
     );
-    process::notify_service_manager(ServiceState::Ready);
+    rusd_process::notify_service_manager(ServiceState::Ready);
     loop {
         let next = async {
             (

@@ -2,21 +2,21 @@
 
 use super::flags::Flags;
 use super::{Failure, addresses, security};
-use crate::config::Scheme;
-use crate::http::{Body, metrics, pprof, refuse_rebound_page};
-use crate::listen::gather::GatheringIo;
-use crate::listen::handshakes::Handshakes;
-use crate::listen::keepalive::KeepAlivePolicy;
-use crate::listen::{self, ConnectionService, Placement, ServeOptions};
-use crate::net::Peer;
-use crate::process::{self, ServiceState};
 use crate::server::bind::{KEEPALIVE_INTERVAL, KEEPALIVE_MIN_TIME, KEEPALIVE_TIMEOUT};
 use crate::server::limits::{connection_limit, reserve_connections};
 use futures_util::future::BoxFuture;
 use http::{Request, Response, StatusCode};
 use http_body_util::Either;
 use hyper::body::Incoming;
+use rusd_net::Peer;
+use rusd_net::listen::gather::GatheringIo;
+use rusd_net::listen::handshakes::Handshakes;
+use rusd_net::listen::keepalive::KeepAlivePolicy;
+use rusd_net::listen::{self, ConnectionService, Placement, ServeOptions};
+use rusd_process::ServiceState;
 use rusd_proxy::{LockNames, Pings, Proxy, Registration, Reply, Settings};
+use rusd_rpc::http::{Body, metrics, pprof, refuse_rebound_page};
+use rusd_settings::Scheme;
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, watch};
@@ -58,7 +58,7 @@ pub(super) async fn serve(
         .collect();
     let (address, endpoints) = (listener.describe(), settings.endpoints.join(","));
     tracing::info!(address, endpoints, "started gRPC proxy");
-    crate::process_metrics::init_process();
+    rusd_process::metrics::init_process();
     let proxy = Proxy::start_with(settings, lock_names(flags), dial_grpc, dial_http);
     let app = |has_grpc| {
         let advertised = advertised_host(flags);
@@ -82,7 +82,7 @@ pub(super) async fn serve(
             stop.clone(),
         ));
     }
-    process::notify_service_manager(ServiceState::Ready);
+    rusd_process::notify_service_manager(ServiceState::Ready);
     listen::serve_on(
         threads,
         None,
@@ -240,7 +240,7 @@ impl hyper::service::Service<Request<Incoming>> for App {
         let routes = self.0.clone();
         if routes.has_grpc
             && request.version() == http::Version::HTTP_2
-            && crate::rpc::is_grpc(&request)
+            && rusd_rpc::grpc::is_grpc(&request)
         {
             return Box::pin(async move {
                 Ok(routes

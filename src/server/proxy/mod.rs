@@ -8,10 +8,10 @@ mod security;
 
 use super::accept::DRAIN_TIMEOUT;
 use super::runtimes::Runtimes;
-use crate::config::{LogFormat, LogLevel, LogOutput, Logging};
-use crate::logging;
-use crate::process::{self, ServiceState, StopSignal};
 use flags::Flags;
+use rusd_process::logging;
+use rusd_process::{ServiceState, StopSignal};
+use rusd_settings::{LogFormat, LogLevel, LogOutput, Logging};
 use std::ffi::OsString;
 use std::process::ExitCode;
 use tokio::sync::watch;
@@ -66,8 +66,8 @@ pub fn run(args: &[OsString]) -> Option<ExitCode> {
 }
 
 fn serve(is_gateway: bool, flags: &Flags) -> Result<StopSignal, Failure> {
-    process::raise_open_files_limit();
-    process::limit_memory(None);
+    rusd_process::raise_open_files_limit();
+    rusd_process::limit_memory(None);
     let runtimes = Runtimes::start()?;
     let (stop, stopped) = watch::channel(false);
     let ended = runtimes.shared.block_on(async {
@@ -79,10 +79,10 @@ fn serve(is_gateway: bool, flags: &Flags) -> Result<StopSignal, Failure> {
         });
         let signal = tokio::select! {
             biased;
-            signal = process::stop_signal() => signal?,
+            signal = rusd_process::stop_signal() => signal?,
             served = &mut serving => return served.and(Err("the listener has closed".into())),
         };
-        process::notify_service_manager(ServiceState::Stopping);
+        rusd_process::notify_service_manager(ServiceState::Stopping);
         stop.send_replace(true);
         let _streams_never_end = tokio::time::timeout(DRAIN_TIMEOUT, serving).await;
         Ok(signal)

@@ -2,9 +2,9 @@
 
 use super::Failure;
 use super::flags::Flags;
-use crate::config::{EtcdUrl, KeyPair, Protocol, Security, SelfSigned, TlsVersion, cipher_suites};
-use crate::tls::{Acceptor, Connector, Stream};
+use rusd_net::tls::{Acceptor, Connector, Stream};
 use rusd_proxy::{Dial, Io};
+use rusd_settings::{EtcdUrl, KeyPair, Protocol, Security, SelfSigned, TlsVersion, cipher_suites};
 use std::io;
 use std::sync::Arc;
 use tracing::warn;

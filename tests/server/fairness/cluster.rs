@@ -5,7 +5,7 @@
 //! applied one at a time.
 
 use super::key;
-use rusd::api::fairness::{Bounds, Sample, Scheduler, Ticket};
+use rusd_api::fairness::{Bounds, Sample, Scheduler, Ticket};
 use std::collections::VecDeque;
 
 const STEP_US: u64 = 250;

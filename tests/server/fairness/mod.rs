@@ -7,7 +7,7 @@ mod floods;
 mod runner;
 mod simulation;
 
-use rusd::api::{ClientId, ClientKey, ConnectionId};
+use rusd_api::{ClientId, ClientKey, ConnectionId};
 
 fn key(client: u64, connection: u64) -> ClientKey {
     ClientKey {

@@ -10,7 +10,7 @@
 
 use super::key;
 use goldenscript::{Command, Context};
-use rusd::api::fairness::{Bounds, Sample, Scheduler, Ticket};
+use rusd_api::fairness::{Bounds, Sample, Scheduler, Ticket};
 use rusd_kit::Args;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::error::Error;

@@ -1,4 +1,4 @@
-//! The parts of `src/peer/vetting.rs` that are the same in each simulated transport.
+//! The parts of `server/peer/src/vetting.rs` that are the same in each simulated transport.
 
 use crate::random::Random;
 use rusd_messages::vetting::Process;

@@ -1,4 +1,4 @@
-//! What `src/peer` does. A process reads the streams that it has dialled. Other messages are posted to the URL.
+//! What `server/peer` does. A process reads the streams that it has dialled. Other messages are posted to the URL.
 
 use super::process::{Process, State};
 use super::{Bug, Cluster, Fault, Scenario, World};

@@ -1,4 +1,4 @@
-//! What `src/api` does with a request: whom it asks, what it waits for, and for how long. Answers go to the checks.
+//! What `server/api` does with a request: whom it asks, what it waits for, and for how long. Answers go to the checks.
 
 use super::message::Message;
 use super::{Process, REQUEST_TIMEOUT_MS, auth};

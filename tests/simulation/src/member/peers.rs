@@ -1,4 +1,4 @@
-//! What `src/peer` does: whom a member listens to, and how Raft's messages leave and arrive.
+//! What `server/peer` does: whom a member listens to, and how Raft's messages leave and arrive.
 
 use super::Process;
 use super::message::Message;

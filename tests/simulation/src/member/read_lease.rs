@@ -1,4 +1,4 @@
-//! `--read-mode=lease`: what the node and `src/api` do for it, and the bugs that are injected there.
+//! `--read-mode=lease`: what the node and `server/api` do for it, and the bugs that are injected there.
 
 use super::{Disks, Process};
 use crate::clock::LocalClock;

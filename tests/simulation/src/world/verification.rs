@@ -1,4 +1,4 @@
-//! What `src/peer/vetting.rs` does: it reports each process that it meets to Raft, and enforces the judgement.
+//! What `server/peer/src/vetting.rs` does: it reports each process that it meets to Raft, and enforces the judgement.
 
 use super::World;
 use crate::member::message::{Input, Message};

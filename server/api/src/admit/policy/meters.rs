@@ -1,0 +1,141 @@
+//! What this member keeps for each policy: its token buckets, its writes in flight, and how often it was exceeded.
+
+use prometheus::{IntCounter, IntCounterVec};
+use rusd_messages::metrics::counters;
+use rusd_state::policy::Policies;
+use rusd_state::policy::rate::Buckets;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+
+/// No label names a prefix or a user, because `/metrics` needs no login.
+static EXCEEDED: LazyLock<IntCounterVec> = LazyLock::new(|| {
+    counters(
+        "rusd_policy_exceeded_total",
+        "Requests that exceeded a quota or a rate limit, counted once for each policy that they exceeded.",
+        &["kind", "mode"],
+    )
+});
+
+fn series(kind: &str, is_dry_run: bool) -> IntCounter {
+    EXCEEDED.with_label_values(&[kind, if is_dry_run { "dry-run" } else { "enforce" }])
+}
+
+/// Exports every series before its first update.
+pub(super) fn init_metrics() {
+    for kind in ["quota", "limit"] {
+        series(kind, false);
+        series(kind, true);
+    }
+}
+
+/// How often one policy was exceeded.
+#[derive(Debug)]
+pub(super) struct Count {
+    own: AtomicU64,
+    series: IntCounter,
+}
+
+impl Count {
+    fn new(kind: &str, is_dry_run: bool) -> Self {
+        Self {
+            own: AtomicU64::new(0),
+            series: series(kind, is_dry_run),
+        }
+    }
+
+    pub(super) fn increment(&self) {
+        self.own.fetch_add(1, Ordering::Relaxed);
+        self.series.inc();
+    }
+
+    pub(super) fn get(&self) -> u64 {
+        self.own.load(Ordering::Relaxed)
+    }
+}
+
+/// The bytes of the writes that are admitted and not answered yet.
+#[derive(Debug, Default)]
+pub(super) struct InFlight(Arc<AtomicU64>);
+
+/// One write's part of an [`InFlight`], until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Held(Arc<AtomicU64>, u64);
+
+impl InFlight {
+    pub(super) fn bytes(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn hold(&self, bytes: u64) -> Held {
+        self.0.fetch_add(bytes, Ordering::Relaxed);
+        Held(self.0.clone(), bytes)
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.0.fetch_sub(self.1, Ordering::Relaxed);
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct QuotaMeter {
+    pub(super) in_flight: InFlight,
+    pub(super) exceeded: Count,
+}
+
+#[derive(Debug)]
+pub(super) struct LimitMeter {
+    buckets: Mutex<Buckets>,
+    pub(super) exceeded: Count,
+}
+
+impl LimitMeter {
+    pub(super) fn buckets(&self) -> MutexGuard<'_, Buckets> {
+        self.buckets.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// One version of the policies, with a meter at the position of each.
+#[derive(Debug, Default)]
+pub(super) struct Meters {
+    pub(super) policies: Arc<Policies>,
+    pub(super) quotas: Vec<Arc<QuotaMeter>>,
+    pub(super) limits: Vec<Arc<LimitMeter>>,
+}
+
+impl Meters {
+    /// The meters for another version. A policy that has not changed keeps its meter.
+    pub(super) fn follow(&self, policies: Arc<Policies>) -> Self {
+        let old = &self.policies;
+        let has_same_bound =
+            |prefix: &[u8]| old.max_history_bytes(prefix) == policies.max_history_bytes(prefix);
+        let quotas = policies
+            .quotas()
+            .iter()
+            .map(|quota| match old.find_quota(&quota.prefix) {
+                Ok(at) if old.quotas()[at] == *quota && has_same_bound(&quota.prefix) => {
+                    self.quotas[at].clone()
+                }
+                _ => Arc::new(QuotaMeter {
+                    in_flight: InFlight::default(),
+                    exceeded: Count::new("quota", quota.dry_run),
+                }),
+            });
+        let limits = policies.limits().iter().map(|limit| {
+            match old.find_limit(&limit.user, &limit.prefix) {
+                Ok(at) if old.limits()[at] == *limit => self.limits[at].clone(),
+                _ => Arc::new(LimitMeter {
+                    buckets: Mutex::default(),
+                    exceeded: Count::new("limit", limit.dry_run),
+                }),
+            }
+        });
+        let (quotas, limits) = (quotas.collect(), limits.collect());
+        Self {
+            policies,
+            quotas,
+            limits,
+        }
+    }
+}

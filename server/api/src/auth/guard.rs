@@ -1,0 +1,187 @@
+//! Whether a caller may, by the users and roles that are published.
+
+use super::{Credentials, Principal};
+use crate::consensus::Consensus;
+use crate::{Caller, Rpc};
+use rusd_messages::Port;
+use rusd_messages::cells::simple_tokens::SimpleTokens;
+use rusd_messages::mvcc::{CheckLeases, LeaseKeys};
+use rusd_proto::EtcdError;
+use rusd_state::auth::{Auth, AuthViews, Rights};
+use rusd_state::lease::Leases;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// What callers are checked against.
+pub struct Guard {
+    pub(super) credentials: Credentials,
+    pub(crate) views: AuthViews,
+    pub(super) issued: Arc<SimpleTokens>,
+    /// Signals each change of users or roles, and each sign-out.
+    pub(super) changes: watch::Sender<()>,
+    /// None in a guard that belongs to no node. That one fetches and checks every key of a lease.
+    pub(super) check_leases: Option<Port<CheckLeases<Leases>>>,
+}
+
+impl Guard {
+    /// Over what the state machine publishes.
+    pub fn new(credentials: Credentials, views: AuthViews, issued: Arc<SimpleTokens>) -> Self {
+        Self {
+            credentials,
+            views,
+            issued,
+            changes: watch::Sender::default(),
+            check_leases: None,
+        }
+    }
+
+    /// Has the state machine check the keys of leases in place, and wake the calls that must check their access again.
+    pub fn with_state_machine(
+        self,
+        lease_checks: Port<CheckLeases<Leases>>,
+        changes: watch::Sender<()>,
+    ) -> Self {
+        Self {
+            changes,
+            check_leases: Some(lease_checks),
+            ..self
+        }
+    }
+}
+
+type Rule = fn(&Rights<'_>) -> Result<(), EtcdError>;
+
+/// What a call needs whatever its request says. Every call is named, so that a new one has to be thought about.
+#[rustfmt::skip]
+fn rule_of(rpc: Rpc) -> Option<Rule> {
+    use Rpc::*;
+    match rpc {
+        HealthCheck | HealthList | HealthWatch | Authenticate => None,
+        // Checked by their handlers: by what they ask for, or to put the user into the log.
+        Range | RangeStream | Put | DeleteRange | Txn | Watch | Alarm
+        | LeaseGrant | LeaseRevoke | LeaseKeepAlive | LeaseTimeToLive
+        | AuthEnable | AuthDisable | AuthStatus
+        | UserAdd | UserGet | UserList | UserDelete | UserChangePassword | UserGrantRole | UserRevokeRole
+        | RoleAdd | RoleGet | RoleList | RoleDelete | RoleGrantPermission | RoleRevokePermission => None,
+        // Made of other calls, by the same caller.
+        Lock | Unlock | Campaign | Proclaim | Leader | Observe | Resign => None,
+        Status | MemberList | LeaseLeases => Some(|may| may.authenticated()),
+        Compact | Defragment | Hash | HashKv | Snapshot | MoveLeader | Downgrade
+        | MemberAdd | MemberRemove | MemberUpdate | MemberPromote => Some(|may| may.root()),
+    }
+}
+
+handles! {
+    /// Permission checks, and the handles of the Auth service.
+    Authorizer<'a>(context) {
+        consensus: Consensus<'a> = Consensus::of(context),
+        guard: &'a Guard = &context.guard,
+        lease_keys: &'a Port<LeaseKeys> = &context.ports.lease_keys,
+    }
+}
+
+impl Authorizer<'_> {
+    /// The user that a caller's credentials name; None if they name none, or auth is off.
+    pub(crate) fn user_of(self, caller: &Caller) -> Option<Arc<str>> {
+        self.authorize_here(caller, |may| may.authenticated())
+            .ok()?
+            .user
+    }
+
+    /// See [`Auth::withdrawals`].
+    pub(crate) fn withdrawals(self) -> u64 {
+        self.guard().views.load().withdrawals()
+    }
+
+    /// Checks what a call needs whatever its request says.
+    pub(crate) async fn authorize_call(self, rpc: Rpc, caller: &Caller) -> Result<(), EtcdError> {
+        match rule_of(rpc) {
+            Some(rule) => self.authorize(caller, rule).await.map(drop),
+            None => Ok(()),
+        }
+    }
+
+    /// Who calls, if `rule` allows it. Before it refuses, a member catches up if it can: another one may just have
+    /// acknowledged the login or the grant.
+    pub(crate) async fn authorize(
+        self,
+        caller: &Caller,
+        rule: impl Fn(&Rights<'_>) -> Result<(), EtcdError>,
+    ) -> Result<Principal, EtcdError> {
+        let refusal = match self.authorize_here(caller, &rule) {
+            Ok(who) => return Ok(who),
+            Err(refusal) => refusal,
+        };
+        // Boxed, or every call would carry room for it.
+        match Box::pin(self.catches_up_after(&refusal)).await {
+            true => self.authorize_here(caller, rule),
+            false => Err(refusal),
+        }
+    }
+
+    /// Calls `then` if `rule` allows the caller, by what this member has applied.
+    pub(crate) fn if_allowed(
+        self,
+        caller: &Caller,
+        rule: impl FnOnce(&Rights<'_>) -> Result<(), EtcdError>,
+        then: impl FnOnce(),
+    ) {
+        if self.authorize_here(caller, rule).is_ok() {
+            then();
+        }
+    }
+
+    /// Catches up with the key files and the leader. False if neither can change the verdict.
+    pub(super) async fn catches_up_after(self, refusal: &EtcdError) -> bool {
+        let has_reloaded = self.reloads_keys_after(refusal).await;
+        let raft = self.consensus().raft();
+        if raft.reads_are_local() || raft.leader().is_none() {
+            return has_reloaded;
+        }
+        let _as_far_as_possible = self.consensus().linearize().await;
+        true
+    }
+
+    pub(super) fn authorize_here(
+        self,
+        caller: &Caller,
+        rule: impl FnOnce(&Rights<'_>) -> Result<(), EtcdError>,
+    ) -> Result<Principal, EtcdError> {
+        self.authorize_by(&self.guard().views.load(), caller, rule)
+    }
+
+    pub(super) fn authorize_by(
+        self,
+        auth: &Auth,
+        caller: &Caller,
+        rule: impl FnOnce(&Rights<'_>) -> Result<(), EtcdError>,
+    ) -> Result<Principal, EtcdError> {
+        if !auth.is_enabled() {
+            return Ok(Principal::default());
+        }
+        let Guard {
+            credentials,
+            issued,
+            ..
+        } = self.guard();
+        let now_ms = self.consensus().clock().now_ms();
+        let who = credentials.identify(caller, auth, issued, now_ms)?;
+        if !caller.is_authorized_by_peer() {
+            rule(&auth.rights(who.identity()))?;
+        }
+        Ok(who)
+    }
+
+    /// After a read: it may have seen what was written behind a revocation, unless nothing has changed since `who` was
+    /// authorized.
+    pub(crate) fn confirm(self, who: &Principal) -> Result<(), EtcdError> {
+        let auth = self.guard().views.load();
+        match who.user {
+            None if auth.is_enabled() => Err(EtcdError::UserEmpty),
+            Some(_) if ![0, auth.revision()].contains(&who.revision) => {
+                Err(EtcdError::AuthOldRevision)
+            }
+            _ => Ok(()),
+        }
+    }
+}

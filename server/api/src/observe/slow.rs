@@ -1,0 +1,334 @@
+//! A unary call under way, and the log lines of what took too long (G-12): what was asked, by whom, and how much it
+//! came to; never the values.
+
+use crate::call::Method;
+use crate::observe::metrics::{self, RpcCounters};
+use crate::{Api, Caller};
+use prost::Message;
+use rusd_messages::operations;
+use rusd_process::audit::{self, KeyUse};
+use rusd_proto::etcdserverpb as pb;
+use rusd_proto::loggable::Loggable;
+use rusd_proto::{Code, EtcdError};
+use std::any::Any;
+use std::fmt::Display;
+use std::num::NonZero;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+use tracing::warn;
+
+/// What was asked. It may be kept for as long as the call takes.
+pub trait Asked {
+    /// The request as logs show it.
+    fn content(&self) -> String;
+    /// The size of the request.
+    fn size_bytes(&self) -> usize;
+    /// The keys that it names, for the audit log.
+    fn keys(&self) -> Vec<KeyUse>;
+    /// How many keys it brings.
+    fn count(&self) -> u64 {
+        0
+    }
+}
+
+impl<M: Loggable + Message + 'static> Asked for M {
+    fn keys(&self) -> Vec<KeyUse> {
+        audit::keys_of(self)
+    }
+
+    fn content(&self) -> String {
+        self.loggable()
+    }
+
+    fn size_bytes(&self) -> usize {
+        self.encoded_len()
+    }
+}
+
+/// A request that is described before it is carried out: kept, it would keep its values in memory.
+#[derive(Debug)]
+pub struct Described {
+    content: String,
+    size_bytes: usize,
+    count: u64,
+    keys: Vec<KeyUse>,
+}
+
+impl Described {
+    /// A request that may hold a password, of which even the length is not told.
+    pub fn without_size(request: &(impl Loggable + Message + 'static)) -> Self {
+        Self {
+            size_bytes: 0,
+            ..Self::new(request, 0)
+        }
+    }
+
+    /// A request with so many keys and values.
+    pub fn new(request: &(impl Loggable + Message + 'static), count: usize) -> Self {
+        Self {
+            content: request.loggable(),
+            size_bytes: request.encoded_len(),
+            count: count as u64,
+            keys: audit::log().map_or_else(Vec::new, |_| audit::keys_of(request)),
+        }
+    }
+}
+
+impl Asked for Described {
+    fn keys(&self) -> Vec<KeyUse> {
+        self.keys.clone()
+    }
+
+    fn content(&self) -> String {
+        self.content.clone()
+    }
+
+    fn size_bytes(&self) -> usize {
+        self.size_bytes
+    }
+
+    fn count(&self) -> u64 {
+        self.count
+    }
+}
+
+/// Slow calls that are logged in one second. In a flood all calls are slow, and logging each would slow them further.
+const WARNINGS_PER_SECOND_MAX: u32 = 100;
+
+/// The error in the log line of a call that was dropped.
+const GAVE_UP: &str = "the caller gave up";
+
+static WARNINGS: Mutex<Warnings> = Mutex::new(Warnings::NONE);
+
+/// The count of the warnings about slow calls.
+struct Warnings {
+    second_ends: Option<Instant>,
+    logged: u32,
+    omitted: u64,
+}
+
+impl Warnings {
+    const NONE: Self = Self {
+        second_ends: None,
+        logged: 0,
+        omitted: 0,
+    };
+
+    /// None if this warning is to be omitted. Otherwise, how many were omitted since the last one.
+    fn take() -> Option<u64> {
+        let mut warnings = WARNINGS.lock().unwrap_or_else(PoisonError::into_inner);
+        warnings.take_at(Instant::now())
+    }
+
+    fn take_at(&mut self, now: Instant) -> Option<u64> {
+        if self.second_ends.is_none_or(|ends| now >= ends) {
+            (self.second_ends, self.logged) = (Some(now + Duration::from_secs(1)), 0);
+        }
+        if self.logged == WARNINGS_PER_SECOND_MAX {
+            self.omitted += 1;
+            return None;
+        }
+        self.logged += 1;
+        Some(std::mem::take(&mut self.omitted))
+    }
+}
+
+/// A unary call under way. When it ends it is counted, and logged if it was slow; also when the client gave up.
+/// gRPC servers in Go count what they try to send, so an error counts as a message.
+pub(crate) struct Call<'a, A: Asked, R: Method> {
+    pub(crate) api: &'a Api,
+    pub(crate) rpc: R,
+    pub(crate) counters: &'static RpcCounters,
+    pub(crate) caller: &'a Caller,
+    pub(crate) asked: A,
+    pub(crate) started: Instant,
+    /// `--warning-unary-request-duration`.
+    pub(crate) slow_after: Duration,
+    pub(crate) ended: bool,
+}
+
+impl<A: Asked, R: Method> Call<'_, A, R> {
+    /// The call was answered.
+    pub(crate) fn end<T: Message + 'static>(&mut self, answer: &Result<T, EtcdError>) {
+        self.ended = true;
+        self.count(metrics::code(answer));
+        let took = self.count_usage(answer.as_ref().map(Some));
+        match answer {
+            _ if !self.is_told(took) => {}
+            Ok(response) => self.tell(took, count(response), response.encoded_len(), None),
+            Err(error) => self.tell(took, 0, 0, Some(&error.to_string())),
+        }
+    }
+
+    /// Returns how long the call took.
+    fn count_usage(&self, answer: Result<Option<&impl Message>, &EtcdError>) -> Duration {
+        let now = Instant::now();
+        let (took, bytes_in) = (now - self.started, || self.asked.size_bytes());
+        self.api
+            .count_call(self.caller, (now, took), bytes_in, answer);
+        took
+    }
+
+    /// With the level debug every call is.
+    fn is_told(&self, took: Duration) -> bool {
+        took > self.slow_after || tracing::enabled!(tracing::Level::DEBUG)
+    }
+
+    fn count(&self, code: Code) {
+        self.counters.message_sent();
+        self.counters.handled(code, self.started);
+    }
+
+    fn tell(&self, took: Duration, count: i64, size_bytes: usize, error: Option<&str>) {
+        macro_rules! tell {
+            ($level:ident, $omitted:expr) => {
+                tracing::$level!(
+                    "time spent" = ?took,
+                    "expected duration" = ?self.slow_after,
+                    remote = %self.caller.peer.address,
+                    "response type" = self.rpc.path(),
+                    "request count" = self.asked.count(),
+                    "request size" = self.asked.size_bytes(),
+                    "response count" = count,
+                    "response size" = size_bytes,
+                    "request content" = self.asked.content(),
+                    error,
+                    omitted = $omitted,
+                    "request stats"
+                )
+            };
+        }
+        match (took > self.slow_after).then(Warnings::take).flatten() {
+            Some(omitted) => tell!(warn, NonZero::new(omitted)),
+            None => tell!(debug, None::<u64>),
+        }
+    }
+}
+
+impl<A: Asked, R: Method> Drop for Call<'_, A, R> {
+    fn drop(&mut self) {
+        if self.ended {
+            return;
+        }
+        self.count(Code::Canceled);
+        let took = self.count_usage(Ok(None::<&()>));
+        if self.is_told(took) {
+            self.tell(took, 0, 0, Some(GAVE_UP));
+        }
+    }
+}
+
+/// How many keys a response speaks of, as etcd counts them.
+fn count<T: 'static>(response: &T) -> i64 {
+    let response: &dyn Any = response;
+    if let Some(range) = response.downcast_ref::<pb::RangeResponse>() {
+        range.count
+    } else if let Some(deleted) = response.downcast_ref::<pb::DeleteRangeResponse>() {
+        deleted.deleted
+    } else {
+        0
+    }
+}
+
+/// Counts and logs a range that takes longer than `--warning-apply-duration`. That includes a range that is dropped
+/// because its client gave up or its deadline passed.
+pub(crate) struct SlowRange<'a> {
+    /// None once the range has been answered.
+    request: Option<&'a pb::RangeRequest>,
+    slow_after: &'a Duration,
+    started: Instant,
+}
+
+impl<'a> SlowRange<'a> {
+    pub(crate) fn start(slow_after: &'a Duration, request: &'a pb::RangeRequest) -> Self {
+        Self {
+            request: Some(request),
+            slow_after,
+            started: Instant::now(),
+        }
+    }
+
+    pub(crate) fn end(&mut self, answer: Result<&pb::RangeResponse, &impl Display>) {
+        if let Some(request) = self.request.take()
+            && let Some(took) = over(*self.slow_after, self.started)
+        {
+            let response = answer.map(|response| {
+                let (count, size_bytes) = (response.kvs.len(), response.encoded_len());
+                format!("range_response_count:{count} size:{size_bytes}")
+            });
+            warn_read(
+                (took, *self.slow_after),
+                "read-only range ",
+                request,
+                response,
+            );
+        }
+    }
+}
+
+impl Drop for SlowRange<'_> {
+    fn drop(&mut self) {
+        if self.request.is_some() {
+            self.end(Err(&GAVE_UP));
+        }
+    }
+}
+
+/// Logs a transaction that only reads and took longer than `--warning-apply-duration`.
+pub(crate) fn warn_if_slow_txn(
+    slow_after: Duration,
+    started: Instant,
+    request: &pb::TxnRequest,
+    answer: &Result<pb::TxnResponse, EtcdError>,
+) {
+    if let Some(took) = over(slow_after, started) {
+        let response = answer.as_ref().map(|response| {
+            let (count, size_bytes) = (response.responses.len(), response.encoded_len());
+            format!("response_count:{count} size:{size_bytes}")
+        });
+        warn_read((took, slow_after), "read-only txn ", request, response);
+    }
+}
+
+fn warn_read(
+    (took, expected): (Duration, Duration),
+    prefix: &str,
+    request: &impl Loggable,
+    response: Result<String, &impl Display>,
+) {
+    operations::count_slow_apply();
+    let Some(omitted) = Warnings::take() else {
+        return;
+    };
+    warn!(
+        took = ?took,
+        "expected-duration" = ?expected,
+        prefix,
+        request = request.loggable(),
+        response = response.as_deref().unwrap_or_default(),
+        error = response.as_ref().err().map(ToString::to_string),
+        omitted = NonZero::new(omitted),
+        "apply request took too long"
+    );
+}
+
+/// How long it took, if that was too long.
+fn over(slow_after: Duration, started: Instant) -> Option<Duration> {
+    Some(started.elapsed()).filter(|took| *took > slow_after)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_above_the_rate_are_counted_in_the_next_one() {
+        let (mut warnings, now) = (Warnings::NONE, Instant::now());
+        assert_eq!((0..130).filter_map(|_| warnings.take_at(now)).count(), 100);
+        let later = now + Duration::from_secs(1);
+        assert_eq!(
+            [(); 2].map(|()| warnings.take_at(later)),
+            [Some(30), Some(0)]
+        );
+    }
+}

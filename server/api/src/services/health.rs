@@ -1,0 +1,99 @@
+//! The health service of gRPC (H-01). It knows one service, the empty name, which stands for all of them: that serves,
+//! except while the member is relaying, or while it defragments, if it was told to stop then (M-03).
+
+use crate::{Answers, Api, Caller, Rpc, relaying};
+use futures_core::stream::BoxStream;
+use futures_util::{StreamExt, stream};
+use rusd_messages::RaftStatus;
+use rusd_proto::EtcdError;
+use rusd_proto::health::health_check_response::ServingStatus;
+use rusd_proto::health::{
+    HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse,
+};
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// The name that stands for all services.
+const ALL_SERVICES: &str = "";
+
+/// The states of a service, each as it comes.
+pub type States = BoxStream<'static, Result<HealthCheckResponse, EtcdError>>;
+
+impl Api {
+    /// Says how a service is.
+    pub async fn health_check(
+        &self,
+        caller: &Caller,
+        request: HealthCheckRequest,
+    ) -> Result<HealthCheckResponse, EtcdError> {
+        self.unary(Rpc::HealthCheck, caller, (), async {
+            if request.service != ALL_SERVICES {
+                return Err(EtcdError::UnknownService);
+            }
+            Ok(self.health())
+        })
+        .await
+    }
+
+    /// Says how every service is.
+    pub async fn health_list(
+        &self,
+        caller: &Caller,
+        _: HealthListRequest,
+    ) -> Result<HealthListResponse, EtcdError> {
+        self.unary(Rpc::HealthList, caller, (), async {
+            Ok(HealthListResponse {
+                statuses: [(ALL_SERVICES.to_owned(), self.health())].into(),
+            })
+        })
+        .await
+    }
+
+    /// Says how a service is, and again whenever that changes.
+    pub async fn health_watch(
+        &self,
+        caller: &Caller,
+        request: HealthCheckRequest,
+    ) -> Result<Answers<States>, EtcdError> {
+        self.streaming(Rpc::HealthWatch, caller, async {
+            Ok(if request.service == ALL_SERVICES {
+                states(
+                    self.context().serving.subscribe(),
+                    self.context().raft.clone(),
+                )
+            } else {
+                // It may come to be, for all that the client knows.
+                let unknown = stream::once(async { Ok(state(ServingStatus::ServiceUnknown)) });
+                unknown.chain(stream::pending()).boxed()
+            })
+        })
+        .await
+    }
+
+    fn health(&self) -> HealthCheckResponse {
+        serving(*self.context().serving.borrow(), &self.context().raft)
+    }
+}
+
+fn states(mut changes: watch::Receiver<bool>, raft: Arc<RaftStatus>) -> States {
+    changes.mark_changed();
+    stream::unfold((changes, raft), |(mut changes, raft)| async {
+        changes.changed().await.ok()?;
+        let serves = *changes.borrow_and_update();
+        Some((Ok(serving(serves, &raft)), (changes, raft)))
+    })
+    .boxed()
+}
+
+fn serving(serves: bool, raft: &RaftStatus) -> HealthCheckResponse {
+    state(match serves && relaying::cause(raft).is_none() {
+        true => ServingStatus::Serving,
+        false => ServingStatus::NotServing,
+    })
+}
+
+fn state(status: ServingStatus) -> HealthCheckResponse {
+    HealthCheckResponse {
+        status: status.into(),
+    }
+}

@@ -1,0 +1,300 @@
+//! The KV service.
+
+use crate::admit::policy::Enforcer;
+use crate::auth::Authorizer;
+use crate::cold_reads;
+use crate::consensus::Consensus;
+use crate::context::Versions;
+use crate::observe::slow::{self, Described};
+use crate::observe::usage::Usage;
+use crate::reading::{Readers, Step};
+use crate::services::keys_only;
+use crate::services::range_stream::Chunks;
+use crate::{Answers, Api, Caller, Rpc, check_reply};
+use rusd_messages::{Timed, operations};
+use rusd_proto::EtcdError;
+use rusd_proto::etcdserverpb as pb;
+use rusd_state::auth::{Access, Rights};
+use rusd_state::kv::size::ReplySize;
+use rusd_state::kv::{range, txn, validate};
+use rusd_state::policy::Request;
+use rusd_storage::At;
+use std::pin::pin;
+use std::time::Instant;
+
+impl Api {
+    /// Reads keys.
+    pub async fn range(
+        &self,
+        caller: &Caller,
+        request: pb::RangeRequest,
+    ) -> Result<pb::RangeResponse, EtcdError> {
+        let context = self.context();
+        let answer = pin!(async {
+            if context.raft.is_learner() && !request.serializable {
+                return Err(EtcdError::LearnerUnsupported);
+            }
+            validate::range(&request)?;
+            let timed = Timed::range_request();
+            let mut slow = slow::SlowRange::start(&context.limits.warning_apply, &request);
+            let kv = Kv::of(context);
+            let answer = kv
+                .read_up_to_date(caller, &request, &self.policies, &self.usage)
+                .await;
+            slow.end(answer.as_ref());
+            timed.end(answer.is_ok());
+            answer
+        });
+        self.unary(Rpc::Range, caller, request.clone(), answer)
+            .await
+    }
+
+    /// Reads keys in chunks.
+    pub async fn range_stream(
+        &self,
+        caller: &Caller,
+        request: pb::RangeRequest,
+    ) -> Result<Answers<Chunks>, EtcdError> {
+        let context = self.context.clone();
+        self.streaming_for(Rpc::RangeStream, caller, request.clone(), async {
+            validate::range_stream(&request)?;
+            let kv = Kv::of(&self.context);
+            if !request.serializable {
+                kv.consensus().linearize().await?;
+            }
+            let who = kv
+                .auth()
+                .authorize(caller, |may| may_read(may, &request))
+                .await?;
+            drop(self.usage.range(&request.key));
+            self.policies
+                .limit(kv.consensus(), (caller, &who), Request::Range(&request))?;
+            if range::is_plain(&request) {
+                return Ok(Chunks::paged(context, caller, who, request));
+            }
+            let whole = kv.read(caller, &request).await?;
+            Ok(Chunks::cut(context, caller, who, whole))
+        })
+        .await
+    }
+
+    /// Writes a key. Like etcd, looks at the quota first: a full member refuses even what is not valid.
+    pub async fn put(
+        &self,
+        caller: &Caller,
+        request: pb::PutRequest,
+    ) -> Result<pb::PutResponse, EtcdError> {
+        let asked = Described::new(&request, 1);
+        let answer = pin!(self.write(caller, request));
+        self.unary(Rpc::Put, caller, asked, answer).await
+    }
+
+    /// Deletes keys.
+    pub async fn delete_range(
+        &self,
+        caller: &Caller,
+        request: pb::DeleteRangeRequest,
+    ) -> Result<pb::DeleteRangeResponse, EtcdError> {
+        let (asked, answer) = (request.clone(), pin!(self.write(caller, request)));
+        self.unary(Rpc::DeleteRange, caller, asked, answer).await
+    }
+
+    /// Compares, and does one thing or the other. The quota comes first, as for a put.
+    pub async fn txn(
+        &self,
+        caller: &Caller,
+        mut request: pb::TxnRequest,
+    ) -> Result<pb::TxnResponse, EtcdError> {
+        let compares = request.compare.len();
+        let asked = Described::new(&request, request.success.len());
+        let needs_leases =
+            keys_only::has_leases(&self.context.versions) && keys_only::is_in(&request);
+        let original = needs_leases.then(|| Box::new(request.clone()));
+        if needs_leases {
+            keys_only::read_whole(&mut request);
+        }
+        let answer = pin!(async {
+            if txn::is_read_only(&request) {
+                validate::txn(&request, self.context.limits.tunable.load().max_txn_ops)?;
+                return Kv::of(&self.context)
+                    .read_only_txn(caller, &request, &self.policies, &self.usage)
+                    .await;
+            }
+            let response = self.write(caller, request).await?;
+            operations::count_compares(compares, response.succeeded);
+            Ok(response)
+        });
+        let mut response = self.unary(Rpc::Txn, caller, asked, answer).await;
+        if let (Some(original), Ok(response)) = (original, &mut response) {
+            keys_only::drop_values(&original, response);
+        }
+        response
+    }
+
+    /// Forgets what was superseded before a revision.
+    pub async fn compact(
+        &self,
+        caller: &Caller,
+        request: pb::CompactionRequest,
+    ) -> Result<pb::CompactionResponse, EtcdError> {
+        self.unary(Rpc::Compact, caller, request, async {
+            let consensus = Consensus::of(&self.context);
+            let mut response = if request.physical {
+                consensus.compact_physically(request).await?
+            } else {
+                consensus.propose(request).await?
+            };
+            // The revision of now, as the wait for the physical work may be long.
+            response.header = Some(consensus.header());
+            Ok(response)
+        })
+        .await
+    }
+}
+
+/// A response that was read at once may be larger than its reservation, and would hold memory while it waits for more.
+fn check_read<M: prost::Message>(response: M) -> Result<M, EtcdError> {
+    check_reply(response.encoded_len() as u64, 0).map(|()| response)
+}
+
+fn may_read(may: &Rights<'_>, request: &pb::RangeRequest) -> Result<(), EtcdError> {
+    may.range(Access::Read, &request.key, &request.range_end)
+}
+
+handles! {
+    /// The handles that reads of keys use.
+    Kv<'a>(context) {
+        consensus: Consensus<'a> = Consensus::of(context),
+        auth: Authorizer<'a> = Authorizer::of(context),
+        readers: Readers<'a> = Readers::of(context),
+        versions: &'a Versions = &context.versions,
+    }
+}
+
+impl Kv<'_> {
+    /// Reads a validated range, once the view is as new as it asks.
+    async fn read_up_to_date(
+        self,
+        caller: &Caller,
+        request: &pb::RangeRequest,
+        policies: &Enforcer,
+        usage: &Usage,
+    ) -> Result<pb::RangeResponse, EtcdError> {
+        if !request.serializable {
+            self.consensus().linearize().await?;
+        }
+        let who = self
+            .auth()
+            .authorize(caller, |may| may_read(may, request))
+            .await?;
+        let counted = usage.range(&request.key);
+        policies.limit(self.consensus(), (caller, &who), Request::Range(request))?;
+        let response = self.read(caller, request).await?;
+        counted.answered(&response);
+        self.auth().confirm(&who).map(|()| response)
+    }
+
+    /// Reads a validated range at the newest view; a large one in turns.
+    async fn read(
+        self,
+        caller: &Caller,
+        request: &pb::RangeRequest,
+    ) -> Result<pb::RangeResponse, EtcdError> {
+        let timed = Timed::range();
+        operations::count_range();
+        let with_leases = request.keys_only && keys_only::has_leases(self.versions());
+        let at_once = match with_leases {
+            true => None,
+            false => cold_reads::read(self.consensus().views(), request, range::at_once).await?,
+        };
+        let mut response = match at_once {
+            Some(response) => check_read(response)?,
+            None => {
+                Box::pin(
+                    self.readers()
+                        .read_large(caller, request.clone(), with_leases),
+                )
+                .await?
+            }
+        };
+        timed.end(true);
+        self.consensus().complete(&mut response.header);
+        Ok(response)
+    }
+
+    /// Answers a transaction that writes nothing, without the log.
+    async fn read_only_txn(
+        self,
+        caller: &Caller,
+        request: &pb::TxnRequest,
+        policies: &Enforcer,
+        usage: &Usage,
+    ) -> Result<pb::TxnResponse, EtcdError> {
+        if !txn::is_serializable(request) {
+            self.consensus().linearize().await?;
+        }
+        let who = self
+            .auth()
+            .authorize(caller, |may| may.txn(request))
+            .await?;
+        let counted = usage.txn(request);
+        policies.limit(self.consensus(), (caller, &who), Request::Txn(request))?;
+        let (timed, started) = (Timed::read_only_txn(), Instant::now());
+        let answer = match cold_reads::read(self.consensus().views(), request, txn::at_once).await {
+            Ok(None) => Box::pin(self.readers().read_large_txn(caller, request.clone())).await,
+            answer => answer.map(Option::unwrap_or_default).and_then(check_read),
+        };
+        let slow_after = self.consensus().limits().warning_apply;
+        slow::warn_if_slow_txn(slow_after, started, request, &answer);
+        let mut response = answer?;
+        counted.answered(&response);
+        self.auth().confirm(&who)?;
+        timed.end(true);
+        operations::count_read_only(request.compare.len(), &response);
+        self.consensus().complete(&mut response.header);
+        Ok(response)
+    }
+}
+
+impl Readers<'_> {
+    async fn read_large(
+        self,
+        caller: &Caller,
+        request: pb::RangeRequest,
+        with_leases: bool,
+    ) -> Result<pb::RangeResponse, EtcdError> {
+        let bytes = range::certain_bytes(&**self.views().peek(), &request);
+        check_reply(bytes, bytes)?;
+        let at = At::from_wire(request.revision);
+        let (mut read, mut size) = (range::RangeRead::new(request), ReplySize::default());
+        let (mut found, mut leases) = (None::<pb::RangeResponse>, 0);
+        self.on_a_view(caller, at, move |view, budget| {
+            if found.is_none() {
+                found = read.step(view, budget, &mut size)?;
+            }
+            let is_done = match found.as_mut().filter(|_| with_leases) {
+                Some(found) => {
+                    keys_only::add_leases(view, at, budget, &mut found.kvs, &mut leases)?
+                }
+                None => true,
+            };
+            let response = found.take_if(|_| is_done);
+            Ok(Step::of(response, || size.held_bytes() + read.held_bytes()))
+        })
+        .await
+    }
+
+    async fn read_large_txn(
+        self,
+        caller: &Caller,
+        request: pb::TxnRequest,
+    ) -> Result<pb::TxnResponse, EtcdError> {
+        let at = txn::oldest_revision(&request);
+        let mut read = txn::TxnRead::new(request);
+        self.on_a_view(caller, at, move |view, budget| {
+            let response = read.step(view, budget)?;
+            Ok(Step::of(response, || read.held_bytes()))
+        })
+        .await
+    }
+}

@@ -1,0 +1,188 @@
+//! Whether the member gets on with its writes.
+//!
+//! Reads are answered from published views and, while nobody else has a vote, without asking Raft: they go on when a
+//! thread hangs or the disk under the log stands still. So all that a write goes through writes down since when it has
+//! been waited for, and a probe looks how long that is.
+
+use prometheus::IntGauge;
+use rusd_messages::metrics::gauge;
+use rusd_messages::{Clock, Moment, RaftStatus};
+use std::fmt;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+use tokio::task::AbortHandle;
+
+/// How long a step of a write may take before the member counts as stalled: many times what the slowest disks need, and
+/// well before the first caller gives up.
+const STALLED_AFTER: Duration = Duration::from_secs(2);
+/// How often somebody looks whether there is something to write to the log of the server.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+static STALL_SECONDS: LazyLock<IntGauge> = LazyLock::new(|| {
+    gauge(
+        "rusd_write_stall_seconds",
+        "How long the write path has been stalled, or 0.",
+    )
+});
+
+/// What a write goes through.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    /// The thread of Raft: it takes no tick.
+    Raft,
+    /// The disk under the log: a batch is not durable yet.
+    Log,
+    /// The thread of the state machine: it takes no tick.
+    StateMachine,
+    /// The state machine and its engine: committed entries are not applied yet.
+    Applying,
+}
+
+/// Something that stands still.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stall {
+    /// What does.
+    pub part: Part,
+    /// For how long.
+    pub age: Duration,
+}
+
+impl fmt::Display for Stall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let part = match self.part {
+            Part::Raft => "the Raft thread has not responded",
+            Part::Log => "a Raft log write has not completed",
+            Part::StateMachine => "the state machine thread has not responded",
+            Part::Applying => "committed entries have not been applied",
+        };
+        write!(f, "{part} for {} s", self.age.as_secs())
+    }
+}
+
+/// What is read to find a stall.
+#[derive(Clone, Debug)]
+struct Watched {
+    clock: Clock,
+    raft: Arc<RaftStatus>,
+    /// Since when the thread of the state machine is waited for.
+    machine_ticked: Arc<Moment>,
+}
+
+impl Watched {
+    fn stall(&self) -> Option<Stall> {
+        // A write that waits for missing files says nothing about the disk.
+        if self.raft.vitals.lacks_files.get() {
+            return None;
+        }
+        let parts = [
+            (Part::Log, &self.raft.writing),
+            (Part::Raft, &self.raft.ticked),
+            (Part::StateMachine, &*self.machine_ticked),
+            (Part::Applying, &self.raft.applying),
+        ];
+        let now_ms = self.clock.now_ms();
+        let stalls = parts.into_iter().filter_map(|(part, since)| {
+            let age = Duration::from_millis(now_ms.saturating_sub(since.get()?));
+            (age >= STALLED_AFTER).then_some(Stall { part, age })
+        });
+        // What holds up the others comes first.
+        stalls.reduce(|first, next| Stall {
+            part: first.part,
+            age: first.age.max(next.age),
+        })
+    }
+}
+
+/// See the module. Ends its task when dropped.
+#[derive(Debug)]
+pub struct Stalls {
+    watched: Watched,
+    reporter: AbortHandle,
+}
+
+impl Stalls {
+    /// Over what Raft and the state machine write down. Must be called inside a tokio runtime.
+    pub fn watch(clock: Clock, raft: Arc<RaftStatus>, machine_ticked: Arc<Moment>) -> Self {
+        let watched = Watched {
+            clock,
+            raft,
+            machine_ticked,
+        };
+        LazyLock::force(&STALL_SECONDS);
+        let reporter = tokio::spawn(report(watched.clone())).abort_handle();
+        Self { watched, reporter }
+    }
+
+    /// What stands still, if anything does, and for how long writes have been waiting.
+    pub fn stall(&self) -> Option<Stall> {
+        self.watched.stall()
+    }
+
+    /// The same, unless the log is stalled and the other members commit without it. Clients do not notice that.
+    pub fn noticeable(&self) -> Option<Stall> {
+        let raft = &self.watched.raft;
+        self.stall()
+            .filter(|it| it.part != Part::Log || raft.synced.covers(raft.committed()))
+    }
+}
+
+impl Drop for Stalls {
+    fn drop(&mut self) {
+        self.reporter.abort();
+    }
+}
+
+/// Writes to the log of the server when a stall begins and ends.
+async fn report(watched: Watched) {
+    let mut reported = None;
+    loop {
+        tokio::time::sleep(LOOK_INTERVAL).await;
+        let stall = watched.stall();
+        STALL_SECONDS.set(stall.map_or(0, |it| it.age.as_secs() as i64));
+        match (stall, reported) {
+            (Some(stall), None) => tracing::warn!(reason = %stall, "write path stalled"),
+            (None, Some(_)) => tracing::info!("write path resumed"),
+            _ => {}
+        }
+        reported = stall;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn p_12_whatever_a_write_waits_for_shows_when_it_gets_old() {
+        let watched = Watched {
+            clock: Clock::showing(60_000),
+            raft: Arc::default(),
+            machine_ticked: Arc::default(),
+        };
+        assert_eq!(watched.stall(), None, "before the first tick");
+        let raft = &watched.raft;
+        for (part, since) in [
+            (Part::Raft, &raft.ticked),
+            (Part::Log, &raft.writing),
+            (Part::StateMachine, &*watched.machine_ticked),
+            (Part::Applying, &raft.applying),
+        ] {
+            // Of a moment ago, however slow this machine is.
+            since.set(Some(u64::MAX / 2));
+            assert_eq!(watched.stall(), None);
+            since.set(Some(0));
+            let found = watched.stall();
+            assert_eq!(found.map(|stall| stall.part), Some(part));
+            assert!(found.is_some_and(|stall| stall.age >= Duration::from_secs(60)));
+            since.set(None);
+        }
+        raft.ticked.set(Some(0));
+        raft.writing.set(Some(30_000));
+        let text = watched.stall().map(|stall| stall.to_string());
+        let text = text.unwrap_or_default();
+        assert!(
+            text.starts_with("a Raft log write has not completed for 6"),
+            "{text}"
+        );
+    }
+}

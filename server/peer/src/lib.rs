@@ -1,0 +1,115 @@
+//! Speaks etcd's peer protocol over HTTP/1.1. No other crate knows that protocol.
+//!
+//! Of `server`, it may use `api`, `disk`, `net`, `process` and `settings`.
+//!
+//! ```text
+//!                     outbox                                              Step
+//!   Raft --messages--> queue of each member --> stream ~~~~~~> remote ----------> Raft
+//!                                                 ^ asked for by GET /raft/stream/...
+//! ```
+//!
+//! | file | holds |
+//! |---|---|
+//! | `server`, `routes`, `responses` | the peer port: what others ask |
+//! | `access`, `credential`, `listing` | who may ask: the check, the keys, and the members that others list |
+//! | `remote` | one other member: its streams are dialled, and dialled again |
+//! | `peers`, `shared` | the members to dial, and what their connections share |
+//! | `handshake`, `trust` | who a member says it is, what is refused, and what peers say of this member |
+//! | `vetting`, `position` | the reports from which Raft tells copies and forks |
+//! | `stream`, `messages`, `appends`, `frame` | what the streams carry, and how it is written |
+//! | `compression` | the entries that a stream carries compressed |
+//! | `dial` | connections |
+//! | `events` | the log lines about peers and the membership that scripts wait for |
+//! | `snapshot` | the whole state, for a member that is too far behind |
+//! | `comparison`, `standalone` | the hashes for the corruption checks; those checks without their actor |
+//! | `join`, `neighbours` | a member without data looks for its cluster, and whether it fits in |
+//! | `early_port` | the questions of the start gate, and the peer port before the member runs |
+//! | `survey`, `modes` | the apply mode and version that a new member takes over; peers that cannot follow the log |
+//! | `mixed`, `visit` | the comparison with etcd members; a client session with one of them |
+//! | `diagnosis` | the facts of all members, for `doctor` |
+//! | `presence` | whether a member runs, for a snapshot without a quorum |
+//! | `archives` | the backup archives that the members have had |
+//! | `tunnels` | the connections on which a member relays its clients' calls |
+//! | `policy_gate` | peers that do not support quotas and rate limits |
+//! | `greeting` | the reports of `--auto-membership` |
+//! | `leadership`, `lease_times` | the notices of `--leader-priority`; the times of leases after a handover |
+//! | `lease_batches` | a follower's renewals and TTL queries, on one connection to the leader |
+//! | `questions`, `answers` | what only the leader can answer: asked of it, and answered by it |
+
+#![forbid(unsafe_code)]
+
+mod access;
+mod answers;
+mod appends;
+mod archives;
+mod batch;
+mod comparison;
+mod compression;
+pub mod credential;
+mod diagnosis;
+mod dial;
+mod early_port;
+mod events;
+mod frame;
+mod greeting;
+mod handshake;
+mod join;
+mod leadership;
+mod lease_batches;
+mod lease_times;
+mod listing;
+mod messages;
+mod metrics;
+pub mod mixed;
+mod modes;
+mod neighbours;
+mod peers;
+mod policy_gate;
+mod position;
+mod presence;
+mod questions;
+mod redial;
+mod remote;
+mod responses;
+mod routes;
+mod server;
+mod shared;
+pub mod snapshot;
+mod standalone;
+mod stream;
+mod survey;
+#[cfg(test)]
+mod tests;
+mod trust;
+mod tunnels;
+mod vetting;
+mod visit;
+
+pub use access::refuse_browser;
+pub use archives::Archives;
+pub use comparison::{Differs, check as check_data};
+pub use early_port::{EarlyPort, Standing};
+pub use frame::Frame;
+pub use greeting::{Greeted, Greeter, not_started};
+pub use handshake::Identity;
+pub use join::JoinError;
+pub use join::{Found, join};
+pub use leadership::send_notices;
+pub use lease_times::LeaseTimesLink;
+pub use listing::Listing;
+pub use modes::ModeGate;
+pub use neighbours::{Misfit, Newcomer};
+pub use peers::Peers;
+pub use policy_gate::PolicyGate;
+pub use presence::PortProber;
+pub use questions::ask_leader;
+pub use responses::PeerBody;
+pub use server::Arrival;
+pub use server::{MESSAGES_BYTES_MAX, PeerServer};
+pub use shared::Shared;
+pub use standalone::{blame, watch_compactions, watch_newest};
+pub use stream::{Incoming, Kind};
+pub use survey::Survey;
+pub use trust::poll_former_peers;
+pub use tunnels::{Tunnels, Upgrading};
+pub use vetting::Vetting;

@@ -1,0 +1,165 @@
+//! The members and pins that other members list. A member that is behind recognizes its callers by them.
+
+use super::position::Position;
+use super::shared::Shared;
+use super::{credential, dial, join};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use http::Method;
+use rusd_messages::peer_keys::PublicKey;
+use rusd_messages::{MemberId, Seldom};
+use rusd_net::discovery;
+use rusd_proto::member_json::MemberJson;
+use rusd_settings::{EtcdUrl, SrvRecords};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tracing::warn;
+
+/// The least time from the end of one refresh to the next.
+const PAUSE_MS: u64 = 1_000;
+/// The most URLs that one refresh asks at a time.
+const URLS_MAX: usize = 64;
+
+/// One response to `/members`.
+#[derive(Debug, Default)]
+struct List {
+    applied: u64,
+    members: Vec<MemberJson>,
+    pins: BTreeMap<MemberId, PublicKey>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The newest first.
+    lists: Vec<List>,
+    next_ms: u64,
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Listing {
+    /// The other members' URLs in `--initial-cluster`.
+    initial: Vec<EtcdUrl>,
+    /// `--discovery-srv`, which replaces that flag.
+    records: Option<SrvRecords>,
+    state: Mutex<State>,
+    warned: Seldom,
+}
+
+impl Listing {
+    /// `joined` is the list that this member got when it joined.
+    pub fn new(
+        initial: Vec<EtcdUrl>,
+        records: Option<SrvRecords>,
+        joined: Vec<MemberJson>,
+    ) -> Self {
+        let list = List {
+            members: joined,
+            ..List::default()
+        };
+        let (lists, next_ms) = (vec![list], 0);
+        Self {
+            initial,
+            records,
+            state: Mutex::new(State { lists, next_ms }),
+            warned: Seldom::default(),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn urls_of(&self, member: MemberId) -> Option<Vec<String>> {
+        let state = self.state();
+        let mut all = state.lists.iter().flat_map(|it| &it.members);
+        Some(all.find(|it| it.id == member.0)?.peer_urls.clone())
+    }
+
+    pub(super) fn pin_of(&self, member: MemberId) -> Option<PublicKey> {
+        let state = self.state();
+        state
+            .lists
+            .iter()
+            .find_map(|it| it.pins.get(&member))
+            .copied()
+    }
+
+    /// Asks the known members in the background, and then calls `done`. If that is for an `unknown` caller and none of
+    /// them responds, it asks those of `--initial-cluster` or `--discovery-srv`.
+    pub(super) fn refresh(
+        self: &Arc<Self>,
+        shared: &Shared,
+        unknown: Option<MemberId>,
+        done: impl FnOnce() + Send + 'static,
+    ) {
+        let mut state = self.state();
+        if shared.clock.now_ms() < state.next_ms {
+            return;
+        }
+        state.next_ms = u64::MAX;
+        let (published, own) = (shared.published.load(), shared.identity.member.0);
+        let recorded = published.members.iter().map(|it| (it.id, &it.peer_ur_ls));
+        let newest = state.lists.iter().take(1).flat_map(|it| &it.members);
+        let known = recorded.chain(newest.map(|it| (it.id, &it.peer_urls)));
+        let known = known.filter(|it| it.0 != own && !published.removed.contains(&MemberId(it.0)));
+        let known: std::collections::BTreeSet<_> = known.flat_map(|it| it.1).collect();
+        let urls: Vec<EtcdUrl> = known.iter().filter_map(|it| it.parse().ok()).collect();
+        let (listing, shared) = (self.clone(), shared.clone());
+        tokio::spawn(async move {
+            let mut lists = ask_all(&shared, &urls).await;
+            if lists.is_empty() && unknown.is_some() {
+                let urls = match &listing.records {
+                    Some(records) => discovery::srv_urls(records).await,
+                    None => listing.initial.clone(),
+                };
+                lists = ask_all(&shared, &urls).await;
+            }
+            if let Some(caller) = unknown.filter(|_| lists.is_empty())
+                && listing.warned.due("unanswered", 1).is_some()
+            {
+                warn!(
+                    "remote-peer-id" = %caller,
+                    "cannot verify a caller, because no known member responds. If the membership has changed while \
+                     this member was down, restart it with a current --initial-cluster"
+                );
+            }
+            let mut state = listing.state();
+            state.next_ms = shared.clock.now_ms() + PAUSE_MS;
+            if !lists.is_empty() {
+                state.lists = lists;
+            }
+            drop(state);
+            done();
+        });
+    }
+}
+
+async fn ask_all(shared: &Shared, urls: &[EtcdUrl]) -> Vec<List> {
+    let responses = join_all(urls.iter().take(URLS_MAX).map(|it| ask(shared, it))).await;
+    let mut lists: Vec<List> = responses.into_iter().flatten().collect();
+    lists.sort_by_key(|it| std::cmp::Reverse(it.applied));
+    lists
+}
+
+/// None unless another member of this cluster responds.
+async fn ask(shared: &Shared, url: &EtcdUrl) -> Option<List> {
+    let identity = &shared.identity;
+    let headers = identity.of_unsigned_request();
+    let request = dial::compose(headers, url, Method::GET, "/members", Bytes::new()).ok()?;
+    let response = dial::request(&identity.connector, url, request, shared.dial_timeout);
+    let response = response.await.ok()?;
+    let (status, headers) = (response.status(), response.headers().clone());
+    let position = Position::of(&headers).unwrap_or_default();
+    let pins = credential::read_pins(&headers);
+    let found = join::read((status, headers, dial::small_body(response).await.ok()?)).ok()?;
+    let histories = position.history.zip(shared.connections.history());
+    let is_peer = found.cluster == identity.cluster
+        && position.member != identity.member.0
+        && histories.is_none_or(|(theirs, own)| theirs == own);
+    is_peer.then_some(List {
+        applied: position.applied,
+        members: found.members,
+        pins,
+    })
+}

@@ -1,0 +1,368 @@
+//! The other members, as this one knows them: those of the applied state, and callers that it does not have yet, but
+//! that others list.
+
+use super::compression::Prefixes;
+use super::lease_times::LeaseTimesLink;
+use super::listing::Listing;
+use super::modes::ModeGate;
+use super::remote::{Reading, Remote};
+use super::shared::Shared;
+use super::stream::Kind;
+use super::trust::Verdicts;
+use super::vetting::Vetting;
+use super::{events, metrics};
+use rusd_disk::note_others;
+use rusd_doctor::facts::PeerFault;
+use rusd_messages::cells::outbox::{LinkReader, Outbox, PeerQueue};
+use rusd_messages::leadership::Notice;
+use rusd_messages::members::MembersChanged;
+use rusd_messages::participation::{FormerPeer, PeerVerdict};
+use rusd_messages::peer_keys::PublicKey;
+use rusd_messages::{Delivery, MemberId, Port, Published};
+use rusd_settings::EtcdUrl;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+use tracing::{info, warn};
+
+/// Strangers that are answered at the same time: members that were added a moment ago, which is one at a time.
+const STRANGERS_MAX: usize = 8;
+/// How long a member that was removed is still listened to: a leader calls its successor.
+const LAST_WORDS: Duration = Duration::from_secs(1);
+
+/// The other members.
+#[derive(Debug)]
+pub struct Peers {
+    shared: Shared,
+    verdicts: Verdicts,
+    vetting: Arc<Vetting>,
+    /// The members that this one has forced out.
+    former: Vec<FormerPeer>,
+    modes: Arc<ModeGate>,
+    notices: Option<Port<Notice>>,
+    pub(super) lease_times: Option<LeaseTimesLink>,
+    pub(super) archives: OnceLock<Arc<super::archives::Archives>>,
+    pub(super) compressed: Prefixes,
+    reading: Option<Handle>,
+    listing: Arc<Listing>,
+    outbox: Arc<Outbox>,
+    peers: Mutex<BTreeMap<MemberId, Peer>>,
+}
+
+#[derive(Debug)]
+struct Peer {
+    remote: Arc<Remote>,
+    queue: Arc<PeerQueue>,
+    /// Whether the applied state has it.
+    is_member: bool,
+    tasks: JoinSet<()>,
+}
+
+impl Peers {
+    /// Nobody yet.
+    pub fn new(shared: Shared, outbox: Arc<Outbox>) -> Self {
+        Self {
+            shared,
+            verdicts: Verdicts::default(),
+            vetting: Arc::default(),
+            former: Vec::new(),
+            modes: Arc::default(),
+            notices: None,
+            lease_times: None,
+            archives: OnceLock::new(),
+            compressed: Prefixes::default(),
+            reading: None,
+            listing: Arc::default(),
+            outbox,
+            peers: Mutex::default(),
+        }
+    }
+
+    /// Reads established streams on `runtime`. On Raft's, a message wakes one thread and not two.
+    pub fn reading_on(mut self, runtime: Handle) -> Self {
+        self.reading = Some(runtime);
+        self
+    }
+
+    /// Compresses the entries under these key prefixes, for each peer that offers to decompress them.
+    pub fn compressing(mut self, prefixes: Vec<String>) -> Self {
+        self.compressed = Prefixes(prefixes.into());
+        self
+    }
+
+    /// Dials a caller that the applied state lacks, if this lists it.
+    pub fn listing(mut self, listing: Listing) -> Self {
+        self.listing = Arc::new(listing);
+        self
+    }
+
+    /// Sends what peers say about this member to the members actor.
+    pub fn reporting_to(mut self, verdicts: Port<PeerVerdict>) -> Self {
+        self.verdicts = Verdicts(Some(verdicts));
+        self
+    }
+
+    /// Takes the members that this one has forced out.
+    pub fn forced(mut self, former: Vec<FormerPeer>) -> Self {
+        self.former = former;
+        self
+    }
+
+    /// Refuses the peers that cannot follow the apply mode.
+    pub fn gated_by(mut self, modes: Arc<ModeGate>) -> Self {
+        self.modes = modes;
+        self
+    }
+
+    /// Sends the lease times of a former leader to the lease timer.
+    pub fn taking_lease_times(mut self, link: Option<LeaseTimesLink>) -> Self {
+        self.lease_times = link;
+        self
+    }
+
+    /// Sends the leadership notices of peers to the members actor.
+    pub fn notifying(mut self, notices: Port<Notice>) -> Self {
+        self.notices = Some(notices);
+        self
+    }
+
+    /// Compares each peer's history with this member's.
+    pub fn vetted_by(mut self, vetting: Vetting) -> Self {
+        self.vetting = Arc::new(vetting);
+        self
+    }
+
+    pub fn vetting(&self) -> &Vetting {
+        &self.vetting
+    }
+
+    /// What is wrong with the other members, by name.
+    pub fn faults(&self) -> Vec<(String, PeerFault)> {
+        let published = self.shared.published.load();
+        let started = published.members.iter().filter(|it| !it.name.is_empty());
+        started
+            .filter_map(|it| Some((it.name.clone(), self.remote(MemberId(it.id))?.fault()?)))
+            .collect()
+    }
+
+    pub(super) fn notices(&self) -> Option<&Port<Notice>> {
+        self.notices.as_ref()
+    }
+
+    pub(super) fn modes(&self) -> &ModeGate {
+        &self.modes
+    }
+
+    pub(super) fn was_forced(&self) -> bool {
+        !self.former.is_empty()
+    }
+
+    /// A caller that this member has removed says that it has forced this member out too. That counts only with the key
+    /// that the peer had pinned.
+    pub(super) fn forced_out_by(&self, peer: MemberId, signer: PublicKey) {
+        if (self.former.iter()).any(|it| (it.id, it.key) == (peer, Some(signer))) {
+            self.verdicts.forced_out_by(peer);
+        }
+    }
+
+    /// The peers whose names any caller can use.
+    pub(crate) fn open_names(&self) -> Vec<MemberId> {
+        let peers = self.lock();
+        let open = peers.iter().filter(|it| it.1.remote.is_open());
+        open.map(|it| *it.0).collect()
+    }
+
+    /// Asks the other members for their lists, and takes their pins. `unknown` is a caller that was not recognized.
+    pub(super) fn refresh_listing(self: &Arc<Self>, unknown: Option<MemberId>) {
+        let peers = self.clone();
+        self.listing.refresh(&self.shared, unknown, move || {
+            for (id, peer) in peers.lock().iter() {
+                let pin = peers.listing.pin_of(*id);
+                pin.into_iter().for_each(|it| peer.remote.note_reported(it));
+            }
+        });
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<MemberId, Peer>> {
+        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Connects the members of the applied state, and lets go of those that have left it. Call it in the runtime that
+    /// the connections are to run in.
+    pub fn follow(&self, published: &Published) {
+        self.update(&mut self.lock(), published);
+    }
+
+    /// The same for the newest applied state. It is read under the lock, so that it cannot undo a newer change.
+    pub fn follow_newest(&self) {
+        let mut peers = self.lock();
+        self.update(&mut peers, &self.shared.published.load());
+    }
+
+    fn update(&self, peers: &mut BTreeMap<MemberId, Peer>, published: &Published) {
+        let own = self.shared.identity.member;
+        metrics::knows_itself(own);
+        self.vetting.follow(published);
+        let has_left = |id: &MemberId, peer: &mut Peer| match peer.is_member {
+            true => published.members.iter().all(|member| member.id != id.0),
+            false => published.removed.contains(id),
+        };
+        for (id, mut peer) in peers.extract_if(.., has_left) {
+            info!("local-member-id" = %own, "removed-remote-peer-id" = %id, "removed remote peer");
+            self.outbox.close(id);
+            self.modes.forget(id);
+            if !published.removed.contains(&id) {
+                // It comes back when the entry that adds it is applied again, and its next connections are to count.
+                metrics::forgotten(own, id);
+                continue;
+            }
+            let removed = published.removed.clone();
+            tokio::spawn(async move {
+                tokio::time::sleep(LAST_WORDS).await;
+                peer.tasks.shutdown().await;
+                // A snapshot that outlasted an earlier removal has been counted since.
+                removed.iter().for_each(|id| metrics::forgotten(own, *id));
+            });
+        }
+        for member in published.members.iter().filter(|member| member.id != own.0) {
+            let id = MemberId(member.id);
+            let urls = urls(id, &member.peer_ur_ls);
+            match peers.get_mut(&id) {
+                Some(peer) => {
+                    peer.remote.is_at(urls);
+                    peer.is_member = true;
+                }
+                None => drop(peers.insert(id, self.connect(id, urls, true))),
+            }
+        }
+    }
+
+    /// What all of them share.
+    pub fn shared(&self) -> &Shared {
+        &self.shared
+    }
+
+    /// Another member, if it is known.
+    pub fn remote(&self, id: MemberId) -> Option<Arc<Remote>> {
+        Some(self.lock().get(&id)?.remote.clone())
+    }
+
+    /// Follows the membership as it changes, in a task of its own, until nobody tells it any more; and notes it in
+    /// the directory `store`.
+    pub fn follow_all(
+        self: Arc<Self>,
+        changes: flume::Receiver<Delivery<MembersChanged>>,
+        store: Arc<Path>,
+    ) {
+        tokio::spawn(async move {
+            let mut before = None;
+            while let Ok(changed) = changes.recv_async().await {
+                let published = changed.open().published;
+                let before = before.replace(published.clone());
+                events::membership(&self.shared.identity, before.as_deref(), &published);
+                self.follow(&published);
+                if changes.is_empty() {
+                    let (own, store) = (self.shared.identity.member, store.clone());
+                    let note = move || note_others(&store, own, &published.members);
+                    let _stopped = tokio::task::spawn_blocking(note).await;
+                }
+            }
+        });
+    }
+
+    /// The peer that a caller names. One that the applied state lacks is connected if another member lists it, or else
+    /// at the URLs that this member's key has `introduced`. A joining member needs that to reach its leader (PP-27).
+    pub(super) fn meet(
+        &self,
+        id: MemberId,
+        introduced: Option<Vec<String>>,
+    ) -> Option<Arc<Remote>> {
+        let listed = || Some(urls(id, &self.listing.urls_of(id).or(introduced)?));
+        let mut peers = self.lock();
+        match peers.get(&id) {
+            Some(peer) if peer.is_member => {}
+            Some(peer) => listed().into_iter().for_each(|it| peer.remote.is_at(it)),
+            None if id == self.shared.identity.member => return None,
+            None => {
+                let urls = listed().filter(|it| !it.is_empty())?;
+                self.make_room(&mut peers)?;
+                peers.insert(id, self.connect(id, urls, false));
+            }
+        }
+        let remote = peers.get(&id)?.remote.clone();
+        if let Some(key) = self.listing.pin_of(id) {
+            remote.note_reported(key);
+        }
+        Some(remote)
+    }
+
+    /// None if no further peer can be met.
+    fn make_room(&self, peers: &mut BTreeMap<MemberId, Peer>) -> Option<()> {
+        let strangers = peers.iter().filter(|(_, peer)| !peer.is_member);
+        if strangers.clone().count() >= STRANGERS_MAX {
+            // One that cannot be reached was none of ours.
+            let is_away = |id: &MemberId| self.shared.connections.get(*id).is_none();
+            let away = strangers.map(|(id, _)| *id).find(is_away)?;
+            self.outbox.close(away);
+            self.modes.forget(away);
+            peers.remove(&away);
+        }
+        Some(())
+    }
+
+    fn connect(&self, id: MemberId, urls: Vec<EtcdUrl>, is_member: bool) -> Peer {
+        let own = self.shared.identity.member;
+        let texts: Vec<String> = urls.iter().map(ToString::to_string).collect();
+        info!("local-member-id" = %own, "remote-peer-id" = %id, "remote-peer-urls" = ?texts, "added remote peer");
+        metrics::known(own, id);
+        let queue = self.outbox.open(id);
+        let remote = Arc::new(Remote::new(
+            id,
+            urls,
+            self.shared.clone(),
+            self.verdicts.clone(),
+            self.vetting.add(id, self.shared.clone(), queue.clone()),
+            self.modes.clone(),
+            Reading {
+                runtime: self.reading.clone().unwrap_or_else(Handle::current),
+                compressed: self.compressed.clone(),
+            },
+        ));
+        Peer {
+            tasks: remote.connect(&queue),
+            remote,
+            queue,
+            is_member,
+        }
+    }
+
+    /// Takes the verified sender of any request. A member that cannot be dialled gives no other sign of life.
+    pub(super) fn called_by(&self, id: MemberId) {
+        let Shared {
+            connections, clock, ..
+        } = &self.shared;
+        if connections.get(id).is_none() && self.outbox.has_stream(id) {
+            connections.health().note_caller(id, clock.now_ms());
+        }
+    }
+
+    /// What is sent to a member on a stream that it has asked for; None if it is not known.
+    pub fn attach(&self, id: MemberId, kind: Kind) -> Option<LinkReader> {
+        Some(self.lock().get(&id)?.queue.attach(kind.link()))
+    }
+}
+
+/// The URLs that can be used. They were checked when they were proposed, though not necessarily by this version.
+fn urls(id: MemberId, texts: &[String]) -> Vec<EtcdUrl> {
+    let readable = |text: &String| match text.parse() {
+        Ok(url) => Some(url),
+        Err(reason) => {
+            warn!(peer = %id, url = text, reason, "a member has an invalid peer URL");
+            None
+        }
+    };
+    texts.iter().filter_map(readable).collect()
+}

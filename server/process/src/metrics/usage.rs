@@ -1,0 +1,151 @@
+//! What this process uses, as Prometheus' own clients show it: read from the system when asked.
+
+use prometheus::core::{Collector, Desc};
+use prometheus::proto::MetricFamily;
+use prometheus::{Counter, Gauge};
+use std::sync::{Mutex, PoisonError};
+
+/// What `/proc/self/stat` says of a process.
+#[derive(Debug, PartialEq, Eq)]
+struct Stat {
+    /// Of user and system, in ticks.
+    cpu_ticks: u64,
+    threads: u64,
+    /// Since the system was started.
+    start_ticks: u64,
+    virtual_bytes: u64,
+    resident_pages: u64,
+}
+
+impl Stat {
+    /// The fields behind the name of the program, which is in brackets and may hold anything.
+    fn parse(stat: &str) -> Option<Self> {
+        let (_, fields) = stat.rsplit_once(')')?;
+        let fields: Vec<&str> = fields.split_whitespace().collect();
+        let number = |at: usize| fields.get(at)?.parse::<u64>().ok();
+        Some(Self {
+            cpu_ticks: number(11)?.checked_add(number(12)?)?,
+            threads: number(17)?,
+            start_ticks: number(19)?,
+            virtual_bytes: number(20)?,
+            resident_pages: number(21)?,
+        })
+    }
+}
+
+/// CPU, memory, files and start of this process. What the system does not tell is left out.
+pub(super) struct Usage {
+    cpu_seconds: Counter,
+    /// One scrape at a time adds what is new.
+    scrape: Mutex<()>,
+    gauges: [Gauge; 6],
+    /// Seconds since the epoch.
+    booted: Option<u64>,
+}
+
+impl Usage {
+    pub(super) fn new() -> prometheus::Result<Self> {
+        let boot = std::fs::read_to_string("/proc/stat").unwrap_or_default();
+        let booted = boot.lines().find_map(|line| line.strip_prefix("btime "));
+        Ok(Self {
+            cpu_seconds: Counter::new(
+                "process_cpu_seconds_total",
+                "Seconds of processor time, of user and system.",
+            )?,
+            scrape: Mutex::new(()),
+            gauges: [
+                Gauge::new("process_resident_memory_bytes", "Memory that is resident.")?,
+                Gauge::new("process_virtual_memory_bytes", "Virtual memory.")?,
+                Gauge::new(
+                    "process_start_time_seconds",
+                    "When the process was started, in seconds since the epoch.",
+                )?,
+                Gauge::new("process_threads", "Threads of the operating system.")?,
+                Gauge::new("process_open_fds", "Open files.")?,
+                Gauge::new("process_max_fds", "Files that may be open.")?,
+            ],
+            booted: booted.and_then(|seconds| seconds.trim().parse().ok()),
+        })
+    }
+}
+
+impl Collector for Usage {
+    fn desc(&self) -> Vec<&Desc> {
+        let gauges = self.gauges.iter().flat_map(Collector::desc);
+        self.cpu_seconds.desc().into_iter().chain(gauges).collect()
+    }
+
+    fn collect(&self) -> Vec<MetricFamily> {
+        let stat = std::fs::read_to_string("/proc/self/stat");
+        let stat = stat.ok().and_then(|stat| Stat::parse(&stat));
+        let mut families = Vec::new();
+        let ticks = crate::ticks_per_second();
+        if let Some(stat) = &stat {
+            let _one = self.scrape.lock().unwrap_or_else(PoisonError::into_inner);
+            let new = stat.cpu_ticks as f64 / ticks - self.cpu_seconds.get();
+            self.cpu_seconds.inc_by(new.max(0.0));
+            families.extend(self.cpu_seconds.collect());
+        }
+        let start = stat.as_ref().zip(self.booted);
+        let stat = stat.as_ref();
+        let values = [
+            stat.map(|s| (s.resident_pages * crate::page_bytes()) as f64),
+            stat.map(|s| s.virtual_bytes as f64),
+            start.map(|(s, booted)| booted as f64 + s.start_ticks as f64 / ticks),
+            stat.map(|s| s.threads as f64),
+            crate::open_files().map(|files| files as f64),
+            crate::open_files_limit().map(|limit| limit as f64),
+        ];
+        for (gauge, value) in self.gauges.iter().zip(values) {
+            if let Some(value) = value {
+                gauge.set(value);
+                families.extend(gauge.collect());
+            }
+        }
+        families
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn p_13_a_process_is_read_whatever_its_name_is() {
+        let fields = "S 1 1 1 0 -1 4194560 100 0 0 0 12 34 5 6 20 0 26 0 789 4096 7 18446744073709551615 1 1";
+        for name in ["rusd", "a b", "x) R 1 2 (y"] {
+            let stat = Stat::parse(&format!("42 ({name}) {fields}"));
+            let expected = Stat {
+                cpu_ticks: 46,
+                threads: 26,
+                start_ticks: 789,
+                virtual_bytes: 4096,
+                resident_pages: 7,
+            };
+            assert_eq!(stat, Some(expected), "{name}");
+        }
+        for damaged in ["", "42 (rusd", "42 (rusd) S 1 2", "42 (rusd) S x"] {
+            assert_eq!(Stat::parse(damaged), None, "{damaged}");
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn p_13_processor_time_has_fractions_of_a_second() {
+        let usage = Usage::new().unwrap();
+        let ticks = crate::ticks_per_second();
+        let seconds = || {
+            let families = usage.collect();
+            let name = "process_cpu_seconds_total";
+            let cpu = families.iter().find(|family| family.get_name() == name);
+            cpu.unwrap().get_metric()[0].get_counter().get_value()
+        };
+        let before = seconds();
+        while seconds() == before {
+            std::hint::spin_loop();
+        }
+        assert!(seconds() - before < 1.0);
+        assert!(ticks >= 1.0);
+    }
+}

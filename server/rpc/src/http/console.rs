@@ -1,0 +1,74 @@
+//! The web console at `/ui/`.
+
+use super::origins::HOST_REMEDY;
+use super::{Body, Origins, gateway, metrics};
+use crate::grpc::relay::Link;
+use http::{Request, Response, StatusCode};
+use hyper::body::Incoming;
+use rusd_api::relaying::AnyRpc;
+use rusd_api::{Context, Peer, Rpc};
+use rusd_console::{Config, Mode, Warning, guard};
+use rusd_doctor::observed::Exposure;
+use rusd_json::errors;
+use rusd_proto::EtcdError;
+use std::sync::Arc;
+
+pub(super) async fn answer(
+    request: Request<Incoming>,
+    context: &Context,
+    origins: &Origins,
+    peer: &Arc<Peer>,
+) -> Response<Body> {
+    let is_own = |name: &str| origins.is_own_name(name, peer, Some(context));
+    let mut response = match guard::check(&request, is_own) {
+        Ok(()) => match serve(request, context, origins, peer).await {
+            Ok(response) => response,
+            Err(error) => errors::response(&error),
+        },
+        Err(refusal) => refusal.response(HOST_REMEDY),
+    };
+    guard::protect(response.headers_mut());
+    response
+}
+
+async fn serve(
+    request: Request<Incoming>,
+    context: &Context,
+    origins: &Origins,
+    peer: &Arc<Peer>,
+) -> Result<Response<Body>, EtcdError> {
+    // For the login page. `/health` shows the same without a login.
+    if request.uri().path() == "/ui/api/leader" {
+        let body = serde_json::json!({ "has_leader": context.raft.leader().is_some() });
+        return Ok(super::json(StatusCode::OK, body.to_string()));
+    }
+    if rusd_console::needs_login(request.uri().path()) {
+        // Decoding reads no key, but takes CPU and memory. Like Status, it is for any user.
+        let mut caller = gateway::caller::of(request.headers(), peer)?;
+        if let Some(link) = request.extensions().get::<Arc<Link>>() {
+            link.route(AnyRpc::Etcd(Rpc::Status), &mut caller).await?;
+        }
+        context.authorize_call(Rpc::Status, &caller).await?;
+    }
+    let (config, accepts_gzip) = (
+        config(context, origins, peer),
+        metrics::prefers_gzip(request.headers()),
+    );
+    Ok(rusd_console::serve(request, &config, accepts_gzip).await)
+}
+
+fn config(context: &Context, origins: &Origins, peer: &Peer) -> Config {
+    let auth_enabled = context.auth_enabled();
+    let exposure = origins.exposure(peer.is_secure, peer.certificate.is_some());
+    let warning = |open_flags| Warning {
+        message: Exposure::message(open_flags, "this member"),
+        remedy: Exposure::REMEDY.into(),
+    };
+    Config {
+        mode: Mode::Server,
+        version: env!("CARGO_PKG_VERSION"),
+        read_only: false,
+        auth_enabled: Some(auth_enabled),
+        exposure: exposure.open_flags().filter(|_| !auth_enabled).map(warning),
+    }
+}
