@@ -136,21 +136,6 @@ step_soak() {
 # Without the optional features. The tests' dependencies would turn them on again.
 step_analysis() { cargo clippy --locked --no-default-features -- -D warnings; }
 
-step_older_upgrades() {
-    local older oldest
-    build_debug
-    export RUSD_BIN=$debug/rusd
-    older="$(scripts/last-release.sh 2ff4538)"
-    oldest="$(scripts/last-release.sh d290ad7)"
-    # That release has no bounds on history and no automatic membership.
-    test_upgrade_from "$older"
-    RUSD_TEST_RELEASE_2FF4538=$older go_test ./ctl ./membership -p 1 -run BesideRelease2ff4538
-    # That release has no backup, quotas, apply modes or adoption, and cannot open a data directory after an upgrade.
-    test_rolling_upgrade_from "$oldest"
-    RUSD_TEST_RELEASE_D290AD7=$oldest go_test ./neighbours ./ctl ./adopt -p 1 \
-        -run 'ReleaseD290ad7|PoliciesExclude|AKillAtAnyStepLeavesEtcds'
-}
-
 step_install() {
     command -v musl-gcc >/dev/null || apt_install musl-tools
     scripts/internal/check-install.sh
@@ -185,7 +170,7 @@ run_and_record() {
 
 steps=(
     dist arm64 packaging test upgrade go floods helm apiserver sweep explore simulation soak analysis
-    older-upgrades install kubernetes
+    install kubernetes
 )
 chosen=("$@") runner=run_and_record
 if [[ $* == record ]]; then

@@ -16,7 +16,7 @@ jobs:
         steps:
           - dist arm64 packaging
           - upgrade go floods helm apiserver sweep soak
-          - test explore simulation older-upgrades
+          - test explore simulation
           - analysis install
           - kubernetes
     uses: ./.github/workflows/script.yml

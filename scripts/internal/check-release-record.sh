@@ -86,6 +86,6 @@ STEP='touch src/main.rs' fails_with 'the sources of helm have changed' scripts/c
 fails_with '^dist: its sources are not committed' scripts/release.sh
 [[ $(programs_commit) == "$built_from-dirty" ]]
 commit
-runs "${steps% older-upgrades*}"
+runs "${steps% install*}"
 change Cargo.lock
 runs "$steps"

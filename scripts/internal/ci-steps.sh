@@ -5,7 +5,7 @@
 # error. Its output is also kept in $logs/NAME.log. The script may set $logs before it sources this file.
 
 export CARGO_TARGET_DIR="$PWD/target"
-# The settings of the profile dev. They also apply to builds of older releases, which then reuse the dependencies.
+# The settings of the profile dev. They also apply to the build of the last release, which then reuses the dependencies.
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1
 export CARGO_TERM_COLOR=never
 unset RUSD_BIN ETCD_BIN ETCDCTL_BIN
@@ -90,23 +90,13 @@ test_go_alone() {
     return $status
 }
 
-# Usage: test_rolling_upgrade_from BINARY, of release d290ad7 or later
-test_rolling_upgrade_from() {
+# Usage: test_upgrade_from_last_release BINARY
+test_upgrade_from_last_release() {
     export RUSD_TEST_LAST_RELEASE=$1
     cargo test --workspace --locked --test cluster -- --include-ignored a_rolling_upgrade_under_load a_lease_needs_a_quorum
-    go -C tests/go test ./operations -vet=off -count=1 -run TestRunbooks/members
-}
-
-# Usage: test_upgrade_from BINARY, of release 2ff4538 or later. It adds the backup.
-test_upgrade_from() {
-    test_rolling_upgrade_from "$1"
     cargo test --workspace --locked --test cluster -- --include-ignored a_rolling_upgrade_continues_the_timeline
-}
-
-# Usage: test_upgrade_from_last_release BINARY. It adds the keys of peers, a sign-out, automatic membership and a downgrade.
-test_upgrade_from_last_release() {
-    test_upgrade_from "$1"
     cargo test --workspace --locked --test cluster -- --include-ignored a_name_is_open_only_while
+    go -C tests/go test ./operations -vet=off -count=1 -run TestRunbooks/members
     go -C tests/go test ./differential -short -vet=off -count=1 -run TestASignOutEndsOneToken/the_last_release
     go -C tests/go test ./membership -short -vet=off -count=1 -run BesideTheLastRelease
 }

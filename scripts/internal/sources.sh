@@ -38,9 +38,6 @@ sources_of() {
     local upgrade=(tests/cluster/{backup,upgrade}.rs tests/go/{membership,operations} docs/{replacing,runbooks}.md packaging/debian scripts/last-release.sh)
     case $1 in
         # These slow steps run again only when a dependency, a protocol, a format or their own test changes.
-        older-upgrades)
-            $2 Cargo.lock proto server/{disk,peer}/src actors/raft/src/log crates/{backup-archive,state}/src "${upgrade[@]}"
-            ;;
         install)
             $2 Cargo.lock rust-toolchain.toml '*Cargo.toml' {crates/console,proto}/build.rs crates/store/src \
                 server/disk/src server/net/src/listen tests/go/smoke scripts/internal/check-install.sh

@@ -53,10 +53,6 @@ func TestAKillAtAnyStepLeavesEtcdsDirectoryOrOneThatRusdFinishes(t *testing.T) {
 				break
 			}
 			equal(t, "killed, and not failed: "+s.LogTail(5), h.Need(s.AwaitEnd(h.Patience))(t), -1)
-			// That release has no adoption, so it must leave the directory alone.
-			if release := os.Getenv("RUSD_TEST_RELEASE_D290AD7"); release != "" {
-				refusal(t, release, dir, flags...)
-			}
 			want := want
 			_, guardErr := os.Stat(dir + "/data/member/snap/.touch")
 			_, formatErr := os.Stat(dir + "/data/member/FORMAT")

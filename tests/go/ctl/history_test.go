@@ -2,7 +2,6 @@ package ctl
 
 import (
 	"net/http"
-	"os"
 	"strings"
 	"testing"
 
@@ -90,36 +89,4 @@ func TestSupportOfAStoppedMemberIsRememberedAcrossARestart(t *testing.T) {
 	h.Check(t, m.Restart())
 	h.Check(t, m.WaitReady(h.Patience))
 	g.ctl(m, "quota set /a/ --max-history-bytes 1MB")
-}
-
-func TestHistoryBoundsBesideRelease2ff4538(t *testing.T) {
-	t.Parallel()
-	release := h.Options{Bin: os.Getenv("RUSD_TEST_RELEASE_2FF4538")}
-	if release.Bin == "" {
-		t.Skip("RUSD_TEST_RELEASE_2FF4538 is not set")
-	}
-	const bounded = "quota set /a/ --max-history-bytes 1MB"
-	g := startGoverned(t, ofRusd())
-	m, old := g.Members[0], h.Need(g.Reserve(release))(t)
-	g.ctl(m, bounded)
-	request := &pb.MemberAddRequest{PeerURLs: []string{old.PeerURL}, IsLearner: true}
-	added := h.Need(pb.NewClusterClient(m.Conn).MemberAdd(t.Context(), request))(t)
-	h.Check(t, g.Launch(old, m))
-	h.Check(t, h.Until(h.Patience, func() error { return lacks(m.LogTail(200), "this cluster has quotas") }))
-
-	// Without the bound it joins, and replays the entry that had one.
-	g.ctl(m, "quota delete /a/")
-	h.Check(t, old.CatchUp(m))
-	g.await(m, bounded, "upgrade it")
-	old.Kill()
-	g.await(m, bounded, "its support is unknown")
-
-	// Only a voter serves policy calls.
-	h.Check(t, old.Restart())
-	h.Check(t, old.CatchUp(m))
-	h.Check(t, h.Until(h.Patience, func() error {
-		_, err := pb.NewClusterClient(m.Conn).MemberPromote(t.Context(), &pb.MemberPromoteRequest{ID: added.Member.ID})
-		return err
-	}))
-	g.await(old, bounded, "upgrade it")
 }

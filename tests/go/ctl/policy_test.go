@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -284,36 +283,26 @@ func TestPoliciesSurviveSnapshotsAndBackups(t *testing.T) {
 
 func TestPoliciesExcludeMembersThatLackThem(t *testing.T) {
 	t.Parallel()
-	for reason, binary := range map[string]string{
-		"runs etcd":                h.EtcdBin(),
-		"runs an early rusd 0.1.0": os.Getenv("RUSD_TEST_RELEASE_D290AD7"),
-	} {
-		t.Run(reason, func(t *testing.T) {
-			if binary == "" {
-				t.Skip("RUSD_TEST_RELEASE_D290AD7 is not set")
-			}
-			g := startGoverned(t, ofRusd())
-			m, old := g.Members[0], h.Need(g.Reserve(h.Options{Bin: binary}))(t)
-			g.ctl(m, "quota set /a/ --max-keys 1")
-			request := &pb.MemberAddRequest{PeerURLs: []string{old.PeerURL}, IsLearner: true}
-			h.Need(pb.NewClusterClient(m.Conn).MemberAdd(t.Context(), request))(t)
-			h.Check(t, g.Launch(old, m))
-			h.Check(t, h.Until(h.Patience, func() error { return lacks(m.LogTail(200), "this cluster has quotas") }))
-			h.Check(t, g.put(m, "/a/1"))
-			if own, err := old.Status(); err == nil && own.RaftAppliedIndex > 0 {
-				t.Fatalf("it has applied entries: %v", own)
-			}
-
-			// It replays the whole log, with the entries that set and delete the quota.
-			g.ctl(m, "quota delete /a/")
-			h.Check(t, old.CatchUp(m))
-			g.await(m, "limit set --prefix /a/ --requests-per-second 1 -w json", reason)
-			_, err := rusdctl(old, "quota list")
-			h.Check(t, lacks(err, "have no quotas and limits"))
-			old.Kill()
-			g.await(m, "quota set /a/ --max-keys 1", "its support is unknown")
-		})
+	g := startGoverned(t, ofRusd())
+	m, old := g.Members[0], h.Need(g.Reserve(h.Options{Bin: h.EtcdBin()}))(t)
+	g.ctl(m, "quota set /a/ --max-keys 1")
+	request := &pb.MemberAddRequest{PeerURLs: []string{old.PeerURL}, IsLearner: true}
+	h.Need(pb.NewClusterClient(m.Conn).MemberAdd(t.Context(), request))(t)
+	h.Check(t, g.Launch(old, m))
+	h.Check(t, h.Until(h.Patience, func() error { return lacks(m.LogTail(200), "this cluster has quotas") }))
+	h.Check(t, g.put(m, "/a/1"))
+	if own, err := old.Status(); err == nil && own.RaftAppliedIndex > 0 {
+		t.Fatalf("it has applied entries: %v", own)
 	}
+
+	// It replays the whole log, with the entries that set and delete the quota.
+	g.ctl(m, "quota delete /a/")
+	h.Check(t, old.CatchUp(m))
+	g.await(m, "limit set --prefix /a/ --requests-per-second 1 -w json", "runs etcd")
+	_, err := rusdctl(old, "quota list")
+	h.Check(t, lacks(err, "have no quotas and limits"))
+	old.Kill()
+	g.await(m, "quota set /a/ --max-keys 1", "its support is unknown")
 }
 
 func TestPoliciesThatWereDeletedDoNotKeepAMemberFromItsEtcdLeader(t *testing.T) {

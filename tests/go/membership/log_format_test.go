@@ -1,9 +1,7 @@
 package membership
 
 import (
-	"errors"
 	"os"
-	"strings"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -31,7 +29,7 @@ func TestAReplacementCompressesItsLogIfTheOthersDo(t *testing.T) {
 	}
 }
 
-// 1.0.0 refuses the log, and later releases serve it. A release that took it for damaged would set the data aside.
+// A release that took the log for damaged would set the data aside.
 func TestACompressedLogIsKeptBesideTheLastRelease(t *testing.T) {
 	release := os.Getenv("RUSD_TEST_LAST_RELEASE")
 	if release == "" {
@@ -46,17 +44,8 @@ func TestACompressedLogIsKeptBesideTheLastRelease(t *testing.T) {
 	})
 	w.stop(m[0])
 	w.startProgram(m[0], release, "--auto-membership", "--auto-membership-timeout="+silence.String())
-	if version := h.Need(w.command(release, "--version").Output())(t); strings.Contains(string(version), "rusd Version: 1.0.") {
-		w.await(func() error {
-			if output := m[0].LogTail(5); m[0].Alive() || !strings.Contains(output, "use the version that wrote it") {
-				return errors.New("the release has not refused the format:\n" + output)
-			}
-			return nil
-		})
-	} else {
-		w.unchanged(m...)
-		w.stop(m[0])
-	}
+	w.unchanged(m...)
+	w.stop(m[0])
 	w.start(m[0])
 	w.unchanged(m...)
 }

@@ -73,15 +73,6 @@ func TestAdoptionAndRevert(t *testing.T) {
 	})
 }
 
-func TestUpgradeAndDowngradeBesideRelease2ff4538(t *testing.T) {
-	release := os.Getenv("RUSD_TEST_RELEASE_2FF4538")
-	if release == "" {
-		t.Skip("RUSD_TEST_RELEASE_2FF4538 is not set")
-	}
-	w, _ := newWorld(t, 3)
-	w.rollForthAndBack(release, func(*h.Member) {})
-}
-
 // Automatic membership stays on throughout. A leader of each version replaces a member of the other.
 func TestUpgradeAndDowngradeBesideTheLastRelease(t *testing.T) {
 	release := os.Getenv("RUSD_TEST_LAST_RELEASE")

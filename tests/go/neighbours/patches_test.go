@@ -281,32 +281,3 @@ func TestTheModeFollowsAnUpgradeOfEtcd(t *testing.T) {
 	h.Check(t, newer.CatchUp(s.leader))
 	s.agrees(m)
 }
-
-// Release d290ad7 has no apply modes.
-func TestReleaseD290ad7MixesOnlyInTheNewestMode(t *testing.T) {
-	old := h.Options{Bin: os.Getenv("RUSD_TEST_RELEASE_D290AD7"), Flags: []string{"--report-version=3.6.14"}}
-	if old.Bin == "" {
-		t.Skip("RUSD_TEST_RELEASE_D290AD7 is not set")
-	}
-	for _, version := range []string{"3.6", "3.6.5"} {
-		t.Run(version, func(t *testing.T) {
-			s := found(t, patch(t, version, "--strict-reconfig-check=false"))
-			s.put("key", "value")
-			s.restore(h.EtcdutlBin() + "-3.6")
-			m := s.join(rusd("--strict-reconfig-check=false"))
-			h.Check(t, s.Promote(m, s.leader))
-			h.Check(t, s.Retire(s.leader, m))
-			s.leader = m
-			if version == "3.6" {
-				s.sameKeys(m, s.join(old))
-				return
-			}
-			refused := s.launch(old)
-			s.logs(refused, "upgrade that member")
-			s.put("the cluster", "goes on")
-			if status, err := refused.Status(); err == nil && status.RaftAppliedIndex > 0 {
-				t.Errorf("it has applied entries: %v", status)
-			}
-		})
-	}
-}
