@@ -7,8 +7,7 @@
 # The tests need root, a build of rusd and scripts/go-tools.sh. RUSD_TEST_HELM_TOOLS names another directory with helm,
 # kubectl, kube-apiserver, kube-controller-manager and docker-compose. The exit status is 3 if there are no tools.
 # Without -short, the tests also need the git history, helm3 and promtool. The last comes from Debian's package.
-# They build rusd and rusdctl of 1.0.0, unless RUSD_TEST_FIRST_RUSD and RUSD_TEST_FIRST_RUSDCTL name those.
-# The same holds for 1.1.0, with SECOND for FIRST, and for 1.3.0, with THIRD.
+# They build rusd and rusdctl of 1.3.0, unless RUSD_TEST_THIRD_RUSD and RUSD_TEST_THIRD_RUSDCTL name those.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -38,13 +37,9 @@ if [[ -z ${RUSD_TEST_HELM_TOOLS:-} && " $* " != *" -short "* ]]; then
 fi
 
 if [[ " $* " != *" -short "* ]]; then
-    RUSD_TEST_FIRST_RUSD=${RUSD_TEST_FIRST_RUSD:-$(scripts/last-release.sh c6e45ee7)}
-    RUSD_TEST_FIRST_RUSDCTL=${RUSD_TEST_FIRST_RUSDCTL:-$(scripts/last-release.sh c6e45ee7 rusdctl)}
-    RUSD_TEST_SECOND_RUSD=${RUSD_TEST_SECOND_RUSD:-$(scripts/last-release.sh 5e9ac2b2)}
-    RUSD_TEST_SECOND_RUSDCTL=${RUSD_TEST_SECOND_RUSDCTL:-$(scripts/last-release.sh 5e9ac2b2 rusdctl)}
     RUSD_TEST_THIRD_RUSD=${RUSD_TEST_THIRD_RUSD:-$(scripts/last-release.sh da81d51c)}
     RUSD_TEST_THIRD_RUSDCTL=${RUSD_TEST_THIRD_RUSDCTL:-$(scripts/last-release.sh da81d51c rusdctl)}
-    export RUSD_TEST_{FIRST,SECOND,THIRD}_RUSD{,CTL}
+    export RUSD_TEST_THIRD_RUSD{,CTL}
 fi
 
 export RUSD_TEST_HELM_TOOLS=${RUSD_TEST_HELM_TOOLS:-$prefix/bin}

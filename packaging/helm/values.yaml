@@ -155,8 +155,8 @@ networkPolicy:
 hooks:
   # For the checks and the resize before an upgrade, and for each pod of a rollout. Keep it below the --timeout of helm.
   timeoutSeconds: 240
-  # 1.0.0 or 1.1.0: use the hooks of that release, with the limits in README.md. Those of 1.0.0 need no Role.
-  # auto: choose by image.tag. true: 1.0.0. false: as auto, but never 1.0.0.
+  # true or 1.0.0: use hooks that need no Role, with the limits in README.md. auto: use the others.
+  # false: as auto, but also accept an image whose tag looks like a version before 1.3.0.
   legacy: auto
   podAnnotations: {}
   resources:

@@ -32,22 +32,15 @@ async fn delete(api: &Kubernetes, job: &Value) -> Result<bool> {
 }
 
 /// The Jobs of an interrupted upgrade keep running. They would stop members during a resize, and then undo it.
-/// `next` is the Job of this upgrade, which the chart 1.1.0 lacks. Returns whether any was running.
-pub(super) async fn delete_earlier(
-    api: &Kubernetes,
-    set: &str,
-    next: Option<&String>,
-) -> Result<bool> {
+/// `next` is the Job of this upgrade. Returns whether any was running.
+pub(super) async fn delete_earlier(api: &Kubernetes, set: &str, next: &str) -> Result<bool> {
     let get = async |path: String| api.get(&path).await.map(Option::unwrap_or_default);
     let hook = get(api.job(&format!("{set}-rollout"))).await?;
-    let (mut updates, mut kept) = (Value::Null, None);
-    if let Some(next) = next {
-        updates = get(format!("{}?labelSelector={LABEL}%3D{set}", api.job(""))).await?;
-        // `kubectl apply` creates all Jobs at once, and would not create them again.
-        let own = get(api.job(&format!("{set}-prepare"))).await?;
-        let [own, hook] = [&own, &hook].map(|it| it["metadata"]["creationTimestamp"].as_str());
-        kept = (own.is_some() && hook >= own).then_some(next.as_str());
-    }
+    let updates = get(format!("{}?labelSelector={LABEL}%3D{set}", api.job(""))).await?;
+    // `kubectl apply` creates all Jobs at once, and would not create them again.
+    let own = get(api.job(&format!("{set}-prepare"))).await?;
+    let [own, hook_time] = [&own, &hook].map(|it| it["metadata"]["creationTimestamp"].as_str());
+    let kept = (own.is_some() && hook_time >= own).then_some(next);
     let mut was_running = kept.is_none() && !hook.is_null() && delete(api, &hook).await?;
     for job in elements(&updates["items"]).filter(|it| it["metadata"]["name"].as_str() != kept) {
         was_running |= delete(api, job).await?;

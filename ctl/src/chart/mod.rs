@@ -29,8 +29,8 @@ pub fn command() -> Command {
     let name = Arg::new("NAME").required(true).help("The StatefulSet, in the namespace of this pod");
     let timeout = Arg::new("timeout").long("timeout").value_name("DURATION").default_value("4m")
         .value_parser(duration).help("How long to wait for each step");
-    let template = Arg::new("template").long("template").value_name("HASH");
-    let job = Arg::new("job").long("job").value_name("NAME");
+    let template = Arg::new("template").long("template").value_name("HASH").required(true);
+    let job = Arg::new("job").long("job").value_name("NAME").required(true);
     let switch = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
     let file = Arg::new("FILE").required(true).help("A path in this pod");
     Command::new("chart").about("Commands for the pods of the Helm chart").subcommand_required(true).subcommands([
@@ -47,7 +47,7 @@ pub fn command() -> Command {
                     .help("The data directory within the volume, which must be as installed"),
                 switch("forced").help("A member will force a new cluster, so refuse if several are ready"),
                 template.clone().help("The new pod template. Refuse if its rolling update would cost the quorum"),
-                switch("guarded").requires("template").help("The strategy will be OnDelete, as without --template"),
+                switch("guarded").help("The strategy will be OnDelete"),
                 job.clone().help("The Job that will run roll-out. Delete the earlier ones"),
                 switch("no-policy").help("Refuse if the release has a NetworkPolicy"),
             ]),
@@ -131,9 +131,7 @@ async fn wait(args: &ArgMatches) -> Result<String> {
 async fn roll_out(args: &ArgMatches) -> Result<String> {
     let api = api_until_deadline(*required(args, "timeout")?)?;
     let result = update(&api, args).await;
-    if let Some(job) = args.get_one::<String>("job") {
-        jobs::record(&api, job, &result).await;
-    }
+    jobs::record(&api, required::<String>(args, "job")?, &result).await;
     result
 }
 
@@ -143,7 +141,7 @@ async fn update(api: &Kubernetes, args: &ArgMatches) -> Result<String> {
         api,
         settings,
         name: required::<String>(args, "NAME")?,
-        template: args.get_one("template"),
+        template: required::<String>(args, "template")?,
         evicts: args.get_flag("evict"),
         timeout: *required(args, "timeout")?,
     };

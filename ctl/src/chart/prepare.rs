@@ -73,14 +73,10 @@ async fn check_quorum(
     began: Instant,
 ) -> Result<(Value, usize)> {
     let (name, replicas): (&String, u32) = (required(args, "NAME")?, *required(args, "replicas")?);
-    let mut shown = Vec::new();
+    let (hash, mut shown) = (required::<String>(args, "template")?, Vec::new());
     loop {
         let set = api.get(&api.stateful_set(name)).await?.unwrap_or_default();
         let ready = number(&set["status"]["readyReplicas"]);
-        // The Role of the chart 1.1.0 cannot read the pods.
-        let Some(hash) = args.get_one::<String>("template") else {
-            return Ok((set, ready));
-        };
         let members = Members::observe(api, pod_names(name, replicas)).await?;
         let (mut pods, installed) = (members.facts(&set), &set["spec"]["template"]);
         let is_edited = is_edited(&set);
@@ -166,12 +162,9 @@ async fn prepare<'a>(
         ));
     }
     secrets::provide(api, &wanted).await?;
-    let job = args.get_one("job");
-    let was_running = job.is_some() && jobs::delete_earlier(api, name, job).await?;
-    let hash = args.get_one::<String>("template");
-    if let Some(hash) = hash.filter(|_| !args.get_flag("guarded"))
-        && let Some(needed) = Pause::if_needed(api, name, replicas, hash).await?
-    {
+    let was_running = jobs::delete_earlier(api, name, required::<String>(args, "job")?).await?;
+    let (hash, is_guarded): (&String, _) = (required(args, "template")?, args.get_flag("guarded"));
+    if !is_guarded && let Some(needed) = Pause::if_needed(api, name, replicas, hash).await? {
         pause.insert(needed).begin().await?;
     }
     // An earlier Job or rolling update may have stopped a member since the check.
@@ -188,16 +181,12 @@ async fn prepare<'a>(
     // An upgrade may be the repair of a cluster that is down. Only a shrink has to wait for that cluster.
     let mut output = "No member has to be removed.\n".to_owned();
     if (replicas as usize) < installed || (replicas as usize > installed && ready > 0) {
-        if job.is_none() {
-            jobs::delete_earlier(api, name, None).await?;
-        }
         let left = timeout.saturating_sub(Duration::from_secs(began.elapsed().as_secs()));
         let left = left.max(RESIZE_MIN.min(timeout));
         output = resize::until_removed(&settings, pod_names(name, replicas), left).await?;
     }
     // `OnDelete` forbids this field, and no apply removes what the API server has added to it.
-    let is_on_delete = args.get_flag("guarded") || !args.contains_id("template");
-    if is_on_delete && !set["spec"]["updateStrategy"]["rollingUpdate"].is_null() {
+    if is_guarded && !set["spec"]["updateStrategy"]["rollingUpdate"].is_null() {
         let patch = json!({"spec": {"updateStrategy": {"rollingUpdate": null}}});
         api.patch(&api.stateful_set(name), &patch).await?;
     }

@@ -85,8 +85,8 @@ pub(super) struct Rollout<'a> {
     pub(super) api: &'a Kubernetes,
     pub(super) settings: &'a Settings,
     pub(super) name: &'a str,
-    /// The hash of the template to roll out. None: whichever is installed.
-    pub(super) template: Option<&'a String>,
+    /// The hash of the template to roll out.
+    pub(super) template: &'a str,
     pub(super) evicts: bool,
     /// Each replacement starts it again.
     pub(super) timeout: Duration,
@@ -108,9 +108,7 @@ impl Rollout<'_> {
         if names.is_empty()
             || set["status"]["observedGeneration"] != set["metadata"]["generation"]
             || number(&set["status"]["replicas"]) > names.len()
-            || self
-                .template
-                .is_some_and(|it| it != annotation(&set["spec"]["template"], TEMPLATE))
+            || self.template != annotation(&set["spec"]["template"], TEMPLATE)
         {
             return Ok(None);
         }

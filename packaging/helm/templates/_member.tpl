@@ -20,7 +20,7 @@
 {{- with .Values.backup.identitySecret }}
   {{- $_ := set $secrets "age" . }}
 {{- end }}
-{{- $hasPassword := and (include "rusd.auth" .) (not (include "rusd.earlyImage" .)) }}
+{{- $hasPassword := include "rusd.auth" . }}
 {{- if $hasPassword }}
   {{- $_ := set $secrets "initial-root" (include "rusd.rootSecret" .) }}
 {{- end }}

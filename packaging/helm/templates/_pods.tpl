@@ -15,31 +15,20 @@ securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
 {{- end }}
 {{- end }}
 
-{{/* Whose hooks to render: 1.0.0, 1.1.0 or current. Only a pinned tag counts: the default image is built with the chart. */}}
-{{- define "rusd.hooks" -}}
-{{- $choice := toString .Values.hooks.legacy }}
-{{- $tag := toString .Values.image.tag }}
-{{- if has $choice (list "true" "1.0.0") }}1.0.0
-{{- else if or (eq $choice "1.1.0") (regexMatch `^v?1\.1($|[-._@])` $tag) }}1.1.0
-{{- else if and (ne $choice "false") (regexMatch `^v?1\.0($|[-._@])` $tag) }}1.0.0
-{{- else }}current
-{{- end }}
-{{- end }}
-
 {{/* Not empty if legacy.yaml applies. */}}
 {{- define "rusd.legacy" -}}
-{{ if eq (include "rusd.hooks" .) "1.0.0" }}true{{ end }}
+{{ if has (toString .Values.hooks.legacy) (list "true" "1.0.0") }}true{{ end }}
 {{- end }}
 
 {{/* Not empty if a Job replaces all pods, instead of Kubernetes. */}}
 {{- define "rusd.guarded" -}}
-{{ if or .Values.guardedRollout (include "rusd.maintenance" .) (eq (include "rusd.hooks" .) "1.1.0") (include "rusd.rollsBesideMaintenance" .) }}true{{ end }}
+{{ if or .Values.guardedRollout (include "rusd.maintenance" .) (include "rusd.rollsBesideMaintenance" .) }}true{{ end }}
 {{- end }}
 
 {{/* Not empty if a rolling update would stop a member before it reaches a pod that is still in maintenance. */}}
 {{- define "rusd.rollsBesideMaintenance" -}}
 {{- $name := include "rusd.name" . }}
-{{- if and (eq (include "rusd.hooks" .) "current") (eq (dig "spec" "updateStrategy" "type" "" (lookup "apps/v1" "StatefulSet" .Release.Namespace $name)) "OnDelete") }}
+{{- if and (not (include "rusd.legacy" .)) (eq (dig "spec" "updateStrategy" "type" "" (lookup "apps/v1" "StatefulSet" .Release.Namespace $name)) "OnDelete") }}
   {{- $idleBelow := false }}
   {{- range until (int .Values.replicas) }}
     {{- $pod := printf "%s-%d" $name . }}

@@ -5,17 +5,12 @@ The templates cannot recognize a first installation, because `helm template` alw
 {{- define "rusd.auth" -}}
 {{- $choice := .Values.auth.enabled }}
 {{- if kindIs "bool" $choice }}{{ if $choice }}true{{ end }}
-{{- else if or .Values.clientTLS.clientCertAuth .Values.adoptEtcdData (include "rusd.earlyImage" .) }}
-  {{- /* These clients have no password, and these images do not read one. */}}
+{{- else if or .Values.clientTLS.clientCertAuth .Values.adoptEtcdData }}
+  {{- /* These clients have no password. */}}
 {{- else if and (include "rusd.legacy" .) (not .Values.auth.existingSecret) (not (lookup "v1" "ServiceAccount" .Release.Namespace "")) }}
   {{- /* legacy.yaml would render a new password each time, over the one that is in use. */}}
 {{- else }}auto
 {{- end }}
-{{- end }}
-
-{{/* Not empty if the image is known to be of 1.0 or 1.1. The hooks of 1.0.0 also run with later images. */}}
-{{- define "rusd.earlyImage" -}}
-{{ if or (eq (include "rusd.hooks" .) "1.1.0") (regexMatch `^v?1\.[01]($|[-._@])` (toString .Values.image.tag)) }}true{{ end }}
 {{- end }}
 
 {{/* The certificates of each kind of TLS, as JSON: the name of the CA, the values, and what to issue. */}}

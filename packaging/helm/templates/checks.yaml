@@ -1,6 +1,24 @@
 {{- /* Refuses values that the schema cannot judge. It renders no object. */}}
 {{- $name := include "rusd.name" . }}
 
+{{- $step := "upgrade to the chart and the image 1.3.0 first" }}
+{{- if eq (toString .Values.hooks.legacy) "1.1.0" }}
+  {{- fail (printf "hooks.legacy is 1.1.0, but this chart needs rusd 1.3.0 or later: %s, and unset that value" $step) }}
+{{- end }}
+{{- if ne (toString .Values.hooks.legacy) "false" }}
+  {{- $images := dict "image.tag" (print ":" .Values.image.tag) }}
+  {{- range (((lookup "apps/v1" "StatefulSet" .Release.Namespace $name).spec).template).spec | default dict | dig "containers" list }}
+    {{- if eq .name "rusd" }}
+      {{- $_ := set $images "the installed image" .image }}
+    {{- end }}
+  {{- end }}
+  {{- range $place, $image := $images }}
+    {{- with regexFind `:v?1\.[012]($|[-._@][^/]*$)` $image }}
+      {{- fail (printf "%s is %s, but this chart needs rusd 1.3.0 or later: %s. If that tag is no version of rusd, set hooks.legacy=false" $place (trimPrefix ":" .) $step) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
 {{- range $key, $tls := pick .Values "peerTLS" "clientTLS" }}
   {{- if and $tls.existingSecret $tls.issuerRef }}
     {{- fail (printf "%s has both existingSecret and issuerRef: set only one" $key) }}
@@ -17,10 +35,10 @@
 {{- end }}
 {{- $idle := include "rusd.maintenance" . | splitList "," | compact }}
 {{- if and $idle (include "rusd.legacy" .) }}
-  {{- fail "maintenance.members needs an image after 1.0: change image.tag, or set hooks.legacy=false if the image is newer" }}
+  {{- fail "maintenance.members needs hooks with a Role: unset hooks.legacy" }}
 {{- end }}
 {{- if and .Values.guardedRollout (include "rusd.legacy" .) }}
-  {{- fail "guardedRollout needs an image after 1.0: change image.tag, or set hooks.legacy=false if the image is newer" }}
+  {{- fail "guardedRollout needs hooks with a Role: unset hooks.legacy" }}
 {{- end }}
 {{- range $idle }}
   {{- if not (include "rusd.members" $ | splitList "," | has .) }}

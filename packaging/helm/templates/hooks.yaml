@@ -4,7 +4,6 @@ Helm replays the stored hooks in a rollback.
 */}}
 {{- $name := include "rusd.name" . }}
 {{- if not (include "rusd.legacy" .) }}
-{{- $current := eq (include "rusd.hooks" .) "current" }}
 {{- $guarded := include "rusd.guarded" . }}
 {{- $timeout := int .Values.hooks.timeoutSeconds }}
 {{- $pods := list }}
@@ -39,16 +38,12 @@ Helm replays the stored hooks in a rollback.
 {{- if (.Values.maintenance).forceNewCluster }}
   {{- $args = append $args "--forced" }}
 {{- end }}
-{{- if $current }}
-  {{- $args = concat $args (list $template (print "--job=" $update) (and $guarded "--guarded")) | compact }}
-  {{- $rules = append $rules (dict "apiGroups" (list "batch") "resources" (list "jobs") "verbs" (list "get" "list" "delete")) }}
-  {{- /* With a cluster, even an empty list is an object. So no stored revision has this flag, and it refuses no rollback. */}}
-  {{- if and (eq (include "rusd.policy" .) "auto") (not (lookup "v1" "ServiceAccount" .Release.Namespace "")) }}
-    {{- $args = append $args "--no-policy" }}
-    {{- $rules = append $rules (dict "apiGroups" (list "networking.k8s.io") "resources" (list "networkpolicies") "resourceNames" (list $name) "verbs" (list "get")) }}
-  {{- end }}
-{{- else }}
-  {{- $rules = append $rules (dict "apiGroups" (list "batch") "resources" (list "jobs") "resourceNames" (list (print $name "-rollout")) "verbs" (list "get" "delete")) }}
+{{- $args = concat $args (list $template (print "--job=" $update) (and $guarded "--guarded")) | compact }}
+{{- $rules = append $rules (dict "apiGroups" (list "batch") "resources" (list "jobs") "verbs" (list "get" "list" "delete")) }}
+{{- /* With a cluster, even an empty list is an object. So no stored revision has this flag, and it refuses no rollback. */}}
+{{- if and (eq (include "rusd.policy" .) "auto") (not (lookup "v1" "ServiceAccount" .Release.Namespace "")) }}
+  {{- $args = append $args "--no-policy" }}
+  {{- $rules = append $rules (dict "apiGroups" (list "networking.k8s.io") "resources" (list "networkpolicies") "resourceNames" (list $name) "verbs" (list "get")) }}
 {{- end }}
 {{- with $secretNames }}
   {{- $rules = append $rules (dict "apiGroups" (list "") "resources" (list "secrets") "resourceNames" . "verbs" (list "get" "patch")) }}
@@ -68,24 +63,22 @@ Helm replays the stored hooks in a rollback.
 {{- $args = list "chart" "roll-out" $name (eq (include "rusd.auth" .) "true" | ternary "--enable-auth" "") | compact }}
 {{- /* The timeout applies to each pod, to the resize and to authentication. */}}
 {{- $seconds := mul $timeout (add .Values.replicas 3) }}
-{{- if $current }}
-  {{- $args = concat $args (list $template (print "--job=" $update) (and $guarded "--evict")) | compact }}
-  {{- $rules = append $rules (dict "apiGroups" (list "batch") "resources" (list "jobs") "resourceNames" (list $update) "verbs" (list "get" "patch")) }}
-  {{- if $guarded }}
-    {{- $rules = append $rules (dict "apiGroups" (list "") "resources" (list "pods/eviction") "resourceNames" (initial $pods) "verbs" (list "create")) }}
-  {{- end }}
+{{- $args = concat $args (list $template (print "--job=" $update) (and $guarded "--evict")) | compact }}
+{{- $rules = append $rules (dict "apiGroups" (list "batch") "resources" (list "jobs") "resourceNames" (list $update) "verbs" (list "get" "patch")) }}
+{{- if $guarded }}
+  {{- $rules = append $rules (dict "apiGroups" (list "") "resources" (list "pods/eviction") "resourceNames" (initial $pods) "verbs" (list "create")) }}
+{{- end }}
 ---
 {{- /* With --wait, Helm runs no later hook until all pods are ready. So the repair is an ordinary object. */}}
 {{ include "rusd.job" (dict "top" . "name" $update "account" $account "labels" (dict "rusd/update" $name) "args" $args "seconds" $seconds "strict" true) }}
-  {{- $args = list "chart" "wait" $update }}
-  {{- $seconds = add $seconds 30 }}
-{{- end }}
+{{- $args = list "chart" "wait" $update }}
+{{- $seconds = add $seconds 30 }}
 {{- include "rusd.account" (dict "top" . "name" $account "rules" $rules) }}
 ---
 {{- /* Argo CD runs PostSync hooks only once all pods are healthy, and would never report a failure. */}}
 {{- $after := dict "helm.sh/hook" "post-install,post-upgrade,post-rollback" "helm.sh/hook-delete-policy" $cleanUp
   "argocd.argoproj.io/hook" "Sync" "argocd.argoproj.io/hook-delete-policy" "BeforeHookCreation,HookSucceeded" }}
-{{ include "rusd.job" (dict "top" . "name" $account "account" $account "annotations" $after "args" $args "seconds" $seconds "strict" (not $current)) }}
+{{ include "rusd.job" (dict "top" . "name" $account "account" $account "annotations" $after "args" $args "seconds" $seconds) }}
 {{- end }}
 ---
 apiVersion: v1

@@ -1,6 +1,6 @@
 {{- /*
-The image of 1.0 has no `rusdctl chart`. With that image, or without the right to create Roles, this file replaces the
-Jobs of hooks.yaml. Helm generates the Secrets and decides when to resize, and Kubernetes replaces the pods.
+For a user who may not create Roles, this file replaces the Jobs of hooks.yaml.
+Helm generates the Secrets and decides when to resize, and Kubernetes replaces the pods.
 */}}
 
 {{- /* As a hook, it belongs to no release, like the Secrets of `rusdctl chart prepare`. */}}

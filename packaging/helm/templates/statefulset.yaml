@@ -1,6 +1,6 @@
 {{- $name := include "rusd.name" . }}
 {{- $member := pick . "Values" "Release" "Chart" "Capabilities" }}
-{{- if eq (include "rusd.hooks" .) "current" }}
+{{- if not (include "rusd.legacy" .) }}
   {{- $_ := set $member "hash" (include "rusd.templateHash" .) }}
 {{- end }}
 

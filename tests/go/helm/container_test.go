@@ -41,8 +41,8 @@ func releasedImage(name string) func() (string, error) {
 	})
 }
 
-// The image "first" has the programs of 1.0.0, "second" those of 1.1.0, and "third" those of 1.3.0.
-var buildFirstImage, buildSecondImage, buildThirdImage = releasedImage("first"), releasedImage("second"), releasedImage("third")
+// The image "third" has the programs of 1.3.0.
+var buildThirdImage = releasedImage("third")
 
 type mount struct {
 	Source, Target string

@@ -115,7 +115,7 @@ func TestStoreWithDataStaysOpen(t *testing.T) {
 func TestUpgradeFromTheThirdChart(t *testing.T) {
 	onlyInLongForm(t)
 	r := newRelease(t, "third")
-	r.run("helm install rusd " + r.thirdChart() + " --wait" + thirdImage)
+	r.run("helm install rusd " + r.chartOf(thirdChart) + " --wait" + thirdImage)
 	members := r.check(3)
 	// The old image ignores the password.
 	for _, script := range []string{"helm upgrade rusd packaging/helm" + thirdImage, "helm upgrade rusd packaging/helm", "helm rollback rusd 1"} {
@@ -131,7 +131,7 @@ func TestRenderedUpgradeFromTheThirdChart(t *testing.T) {
 	for _, auth := range []string{"false", "true"} {
 		t.Run(auth, func(t *testing.T) {
 			r := newRelease(t, "third-"+auth)
-			r.run("helm template rusd " + r.thirdChart() + thirdImage + ",replicas=1,auth.enabled=" + auth + " --skip-tests | kubectl apply -f -")
+			r.run("helm template rusd " + r.chartOf(thirdChart) + thirdImage + ",replicas=1,auth.enabled=" + auth + " --skip-tests | kubectl apply -f -")
 			h.Check(t, r.awaitJob("rusd-rollout"))
 			r.run("kubectl delete job rusd-prepare rusd-rollout")
 			if auth == "true" {
@@ -206,8 +206,6 @@ func TestValuesSelectTheLogin(t *testing.T) {
 		certificates:                                 "",
 		certificates + ",auth.enabled=true":          "file job",
 		"adoptEtcdData=true":                         "",
-		"image.tag=1.1.0":                            "",
-		"image.tag=1.1.0,auth.enabled=true":          "job",
 		"hooks.legacy=1.0.0":                         "",
 		"hooks.legacy=1.0.0,auth.existingSecret=own": "file",
 		"hooks.legacy=1.0.0,auth.enabled=true":       "file job rendered",

@@ -30,8 +30,11 @@ func TestManifestsAreValid(t *testing.T) {
 		"persistence.directory=../x":                            "directory",
 		"maintenance.members={3}":                               "count from 0",
 		"maintenance.forceNewCluster=true":                      "put all others",
-		"image.tag=1.0.0,maintenance.members={1}":               "an image after 1.0",
-		"hooks.legacy=true,guardedRollout=true":                 "an image after 1.0",
+		"hooks.legacy=1.0.0,maintenance.members={1}":            "unset hooks.legacy",
+		"hooks.legacy=true,guardedRollout=true":                 "unset hooks.legacy",
+		"hooks.legacy=1.1.0":                                    "upgrade to the chart and the image 1.3.0 first",
+		"image.tag=1.2.0":                                       "image.tag is 1.2.0, but this chart needs rusd 1.3.0",
+		"image.tag=v1.0,hooks.legacy=true":                      "image.tag is v1.0, but this chart needs rusd 1.3.0",
 		"backup.restoreIfEmpty=true":                            "set backup.url",
 		"backup.url=file:///backup":                             "set backup.existingClaim",
 		"clientTLS.clientCertAuth=true":                         "set clientTLS.enabled",
@@ -78,10 +81,6 @@ func TestTheFlagsAndMetricsOfTheChartExist(t *testing.T) {
 	r.equal("the symbolic links", r.run("find packaging/helm -type l"), "")
 	const generated = "helm template rusd packaging/helm " + secure
 	r.equal("a second rendering", r.run(generated), r.run(generated))
-	pinned := r.run("helm template rusd packaging/helm --set image.tag=1.0.0,auth.enabled=true,peerTLS.enabled=false")
-	if strings.Contains(pinned, `["chart"`) || strings.Contains(pinned, "OnDelete") {
-		t.Error("the image 1.0.0 has no `rusdctl chart`, but the manifests need it")
-	}
 	help := r.run(h.SubjectBin() + " --help")
 	for _, flag := range regexp.MustCompile(`- "?(--[-a-z]+)`).FindAllStringSubmatch(rendered, -1) {
 		if !regexp.MustCompile(flag[1] + `[^-a-z]`).MatchString(help) {
@@ -111,7 +110,8 @@ func TestValuesSelectTheObjects(t *testing.T) {
 		"auth.enabled=true":  "--no-policy,partition: 0,kind: Role,rusd-update-",
 		"networkPolicy.enabled=true,guardedRollout=true":                       "kind: NetworkPolicy,OnDelete,--evict,kind: Role,rusd-update-",
 		"networkPolicy.enabled=false,maintenance.members={1}":                  "OnDelete,--evict,kind: Role,rusd-update-",
-		"image.tag=1.1.0,hooks.legacy=false":                                   "OnDelete,kind: Role",
+		"image.tag=1.1.0,hooks.legacy=false":                                   "--no-policy,partition: 0,kind: Role,rusd-update-",
+		"image.tag=1.10.0":                                                     "--no-policy,partition: 0,kind: Role,rusd-update-",
 		"hooks.legacy=1.0.0,networkPolicy.scrapers[0].ipBlock.cidr=10.0.0.0/8": "kind: NetworkPolicy,partition: 0",
 	} {
 		rendered := r.run("helm template rusd packaging/helm --set 'peerTLS.enabled=false," + values + "'")

@@ -12,31 +12,16 @@ import (
 )
 
 const (
-	firstImage   = " --set image.repository=first,image.tag=1.0.0"
-	secondImage  = " --set image.repository=second,image.tag=1.1.0"
 	thirdImage   = " --set image.repository=third,image.tag=1.3.0"
 	currentImage = " --set image.repository=rusd,image.tag="
 )
 
-// firstChart returns the directory of the chart 1.0.0, and provides its image.
-func (r *release) firstChart() string {
-	h.Need(buildFirstImage())(r)
-	return r.chartOf("c6e45ee7")
-}
+// The commits of the charts 1.0.0, 1.1.0 and 1.3.0. What the first two have installed outlives an upgrade to the third.
+const firstChart, secondChart, thirdChart = "c6e45ee7", "5e9ac2b2", "da81d51c"
 
-// secondChart does the same for 1.1.0.
-func (r *release) secondChart() string {
-	h.Need(buildSecondImage())(r)
-	return r.chartOf("5e9ac2b2")
-}
-
-// thirdChart does the same for 1.3.0.
-func (r *release) thirdChart() string {
-	h.Need(buildThirdImage())(r)
-	return r.chartOf("da81d51c")
-}
-
+// chartOf returns the directory of a released chart, and provides the image 1.3.0.
 func (r *release) chartOf(commit string) string {
+	h.Need(buildThirdImage())(r)
 	dir := r.TempDir()
 	r.run("git archive " + commit + " packaging/helm packaging/prometheus | tar -x -C " + dir)
 	return dir + "/packaging/helm"
@@ -87,7 +72,7 @@ func (r *release) runWithWrites(script string) {
 
 func TestUpgradeFromTheFirstChart(t *testing.T) {
 	withEachHelm(t, "first", func(r *release) {
-		old := r.firstChart() + " --wait --set global.defaultStorageClass=ignored " + secure + firstImage
+		old := r.chartOf(firstChart) + " --wait --set global.defaultStorageClass=ignored " + secure + thirdImage
 		r.run("helm install rusd " + old)
 		r.logIn()
 		const fixed = `kubectl get statefulset rusd -o jsonpath='{.spec.selector}{.spec.volumeClaimTemplates}'
@@ -122,7 +107,7 @@ func TestUpgradeFromTheFirstChart(t *testing.T) {
 
 func TestUpgradeFromTheSecondChart(t *testing.T) {
 	withEachHelm(t, "second", func(r *release) {
-		r.run("helm install rusd " + r.secondChart() + " --wait " + secure + secondImage)
+		r.run("helm install rusd " + r.chartOf(secondChart) + " --wait " + secure + thirdImage)
 		r.logIn()
 		const fixed = `kubectl get networkpolicy rusd -o jsonpath='{.spec}'
 			kubectl get secret rusd-{root,peer-ca,peer-tls,client-ca,client-tls,server-tls} -o jsonpath='{.items[*].data}'`
@@ -136,73 +121,34 @@ func TestUpgradeFromTheSecondChart(t *testing.T) {
 	})
 }
 
-func TestPinnedSecondImage(t *testing.T) {
-	onlyInLongForm(t)
-	r := newRelease(t, "pinned-second")
-	old := r.secondChart()
-	r.run("helm install rusd " + old + secondImage)
-	members, pods := r.check(3), r.addresses(0, 1, 2)
-	r.run(r.deploy("--wait"))
-	r.refuses(r.deploy("--set image.tag=mine"), "rusd-prepare")
-	r.hasLogged("rusd-prepare-*", "unexpected argument '--template")
-	r.equal("the pods", r.addresses(0, 1, 2), pods)
-	for _, script := range []string{
-		r.deploy("--wait" + currentImage),
-		r.deploy("--wait --set image.repository=second,image.tag=mine,hooks.legacy=1.1.0"),
-		// The released chart works with the current image.
-		"helm upgrade rusd " + old + currentImage,
-	} {
-		r.runWithWrites(script)
-		r.isReady(3)
-		r.equal("the members", r.check(3), members)
-	}
-}
-
-func TestPinnedFirstImage(t *testing.T) {
-	onlyInLongForm(t)
-	r := newRelease(t, "pinned")
-	r.run("helm install rusd " + r.firstChart() + " --wait --set replicas=1" + firstImage)
-	r.check(1)
-	ca := r.secret("rusd-peer-tls", "ca.crt")
-	r.run(r.deploy("--wait --set replicas=3"))
-	r.check(3)
-	r.run(r.deploy("--wait --set replicas=1 " + secure))
-	r.logIn()
-	r.check(1)
-	r.run("helm test rusd")
-	r.run(r.deploy("--wait" + currentImage))
-	r.check(1)
-	r.run("helm rollback rusd --wait")
-	r.check(1)
-	r.equal("the CA", r.secret("rusd-peer-tls", "ca.crt"), ca)
-
-	r.uninstall()
-	r.run("kubectl delete pvc --all; kubectl delete secrets --all")
-	r.run(r.deploy("--wait " + secure + firstImage))
-	r.logIn()
-	r.written = 0
-	r.check(3)
-}
-
 // Helm must issue a certificate with the CA of the hook.
-func TestReturnToTheFirstImage(t *testing.T) {
+func TestReturnToTheHooksWithoutARole(t *testing.T) {
 	onlyInLongForm(t)
 	r := newRelease(t, "return")
-	h.Need(buildFirstImage())(t)
-	// 1.0.0 cannot open a volume that a later image has created.
-	r.run(r.deploy("--wait --set replicas=1" + firstImage))
+	r.run(r.deploy("--wait --set replicas=1,hooks.legacy=true"))
 	r.check(1)
-	r.run(r.deploy("--wait" + currentImage))
-	r.check(1)
-	// Client TLS begins under the current image, so the hook creates its CA.
-	r.run(r.deploy("--wait " + secure))
+	// Client TLS begins under the other hooks, so a hook creates its CA.
+	r.run(r.deploy("--wait --set hooks.legacy=auto " + secure))
 	r.logIn()
 	r.check(1)
 	ca, server := r.secret("rusd-client-ca", "tls.crt"), r.secret("rusd-server-tls", "tls.crt")
-	r.run(r.deploy("--wait --set clientTLS.extraNames={etcd.example.com}" + firstImage))
+	r.run(r.deploy("--wait --set clientTLS.extraNames={etcd.example.com},hooks.legacy=true"))
 	r.check(1)
 	r.equal("the CA", r.secret("rusd-server-tls", "ca.crt"), ca)
 	if r.secret("rusd-server-tls", "tls.crt") == server {
 		t.Fatal("the certificate lacks the new name")
 	}
+	r.run("helm test rusd")
+}
+
+func TestAnInstalledImageBefore130IsRefused(t *testing.T) {
+	r := newRelease(t, "installed")
+	const render = "helm template rusd packaging/helm --set peerTLS.enabled=false"
+	r.run(render + `,hooks.legacy=false,image.tag=1.2.0 --show-only templates/statefulset.yaml |
+		sed 's/^  replicas: .*/  replicas: 0/' | kubectl create -f -`)
+	const again = " --dry-run=server --take-ownership"
+	r.refuses(render+again, "the installed image is 1.2.0, but this chart needs rusd 1.3.0 or later: upgrade to the chart")
+	r.run(render + ",hooks.legacy=false" + again)
+	r.run("kubectl set image statefulset/rusd rusd=registry:1.2/rusd:1.3.0")
+	r.run(render + again)
 }
