@@ -1,6 +1,5 @@
 //! The shell: samples the member at each tick, and passes jobs and outcomes between the core and the workers.
 
-use crate::brief::{Brief, Facts};
 use crate::core::{Core, Effect};
 use crate::job::{Job, Outcome, Proof, Proved};
 use crate::metrics::Report;
@@ -19,8 +18,8 @@ pub(crate) struct Backup {
     pub core: Core,
     pub member: Arc<dyn Member + Send + Sync>,
     /// The queues of the worker threads. The core has at most one job in each. Dropping them ends the threads.
-    pub quick: flume::Sender<(Job, Brief)>,
-    pub slow: flume::Sender<(Job, Brief)>,
+    pub quick: flume::Sender<Box<Job>>,
+    pub slow: flume::Sender<Box<Job>>,
     pub proofs: flume::Sender<Proof>,
     pub report: Report,
     /// The reply to `Stop`, and its deadline.
@@ -29,7 +28,7 @@ pub(crate) struct Backup {
 
 /// What a worker thread has done.
 pub(crate) enum Done {
-    Job(Box<(Outcome, Facts)>),
+    Job(Box<Outcome>),
     Proof(rusd_backup_archive::Result<Proved>),
 }
 
@@ -43,9 +42,7 @@ impl Backup {
             let (before_ms, sample) = (self.member.now_ms(), self.member.sample());
             let now_ms = self.member.now_ms();
             if now_ms <= before_ms + SAMPLE_MS_MAX {
-                return self
-                    .core
-                    .tick_with(now_ms, sample, self.member.surroundings());
+                return self.core.tick(now_ms, sample, self.member.surroundings());
             }
         }
     }
@@ -59,13 +56,13 @@ impl Backup {
             match effect {
                 Effect::Hold(index) => self.member.hold(index),
                 Effect::Run(job) => {
-                    let queue = if job.is_slow() {
+                    let queue = if job.task.is_slow() {
                         &self.slow
                     } else {
                         &self.quick
                     };
                     // A worker ends early only by a panic, which ends the process.
-                    let _ended = queue.try_send((job, self.core.brief()));
+                    let _ended = queue.try_send(job);
                 }
             }
         }
@@ -87,7 +84,7 @@ receive! { Backup:
     Done => |actor, done, context| {
         actor.tick();
         match done {
-            Done::Job(done) => actor.core.report(done.0, done.1),
+            Done::Job(outcome) => actor.core.done(*outcome),
             Done::Proof(result) => actor.core.proved(result),
         }
         actor.perform(context);

@@ -15,7 +15,6 @@
 #![deny(clippy::disallowed_methods)]
 
 mod actor;
-mod brief;
 mod core;
 mod job;
 mod lineage;
@@ -26,10 +25,9 @@ mod start;
 mod worker;
 
 pub use self::core::{
-    Config, Core, Effect, Health, Options, Sample, Status, Surroundings, silence_ms,
+    Config, Core, Effect, Health, Options, Reading, Sample, Status, Surroundings, silence_ms,
 };
-pub use brief::{Brief, Facts, Reading};
-pub use job::{Head, Job, Maintained, Outcome, Proof, Proved, Uploaded, Verdict};
+pub use job::{Job, Listing, Maintained, Outcome, Proof, Proved, Survey, Task, Uploaded};
 pub use lineage::{FormerLog, Lineage};
 pub use start::{Ports, Settings, start, start_with};
 pub use worker::{Member, Worker};

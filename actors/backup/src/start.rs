@@ -2,7 +2,6 @@
 #![allow(clippy::disallowed_methods)]
 
 use crate::actor::{Backup, Done};
-use crate::brief::{Brief, Facts};
 use crate::core::{Config, Core, Options};
 use crate::job::{Job, Outcome, Proof};
 use crate::metrics::Report;
@@ -72,7 +71,7 @@ pub fn start_with(
     let ((quick, quick_jobs), (slow, slow_jobs)) = (flume::bounded(1), flume::bounded(1));
     let (proofs, proof_jobs) = flume::bounded(1);
     let actor = Backup {
-        core: Core::with_options(settings.config, options, sample.log_begins_after),
+        core: Core::new(settings.config, options, sample.log_begins_after),
         member: member.clone(),
         quick,
         slow,
@@ -125,44 +124,41 @@ impl Shared {
         Ok(store.insert(opened).clone())
     }
 
-    fn work(&self, jobs: &flume::Receiver<(Job, Brief)>) {
-        for (job, brief) in jobs {
-            let done = self.with_worker(&|| jobs.is_disconnected(), |it| {
-                self.exchange_retention(it.perform_with(job, &brief), &brief)
-            });
+    fn work(&self, jobs: &flume::Receiver<Box<Job>>) {
+        for job in jobs {
+            let done = self.with_worker(&|| jobs.is_disconnected(), |it| it.perform(&job));
             // Until a survey has succeeded, every job is a survey.
-            let done =
-                done.unwrap_or_else(|error| (Outcome::Surveyed(Err(error)), Facts::default()));
-            let _stopped = self.done.deliver(Done::Job(Box::new(done)));
+            let mut outcome = done.unwrap_or_else(|error| Outcome::Surveyed {
+                survey: Err(error),
+                commit: None,
+                pages: 0,
+            });
+            self.exchange_retention(&mut outcome, &job);
+            let _stopped = self.done.deliver(Done::Job(Box::new(outcome)));
         }
     }
 
     /// Records this member's retention after a survey of its own archive, and adds the cluster's to a listing.
-    fn exchange_retention(
-        &self,
-        (outcome, mut facts): (Outcome, Facts),
-        brief: &Brief,
-    ) -> (Outcome, Facts) {
+    fn exchange_retention(&self, outcome: &mut Outcome, job: &Job) {
         let now_ms = self.member.now_ms();
-        match (&outcome, self.store()) {
-            (Outcome::Surveyed(Ok(head)), Ok(store))
-                if brief.has_backup && head.claim == brief.claim =>
-            {
-                self.retention.record(&store, now_ms);
+        match outcome {
+            Outcome::Surveyed {
+                survey: Ok(survey), ..
+            } if job.has_backup && survey.head.claim == job.claim => {
+                if let Ok(store) = self.store() {
+                    self.retention.record(&store, now_ms);
+                }
             }
-            (Outcome::Listed(Ok(_)), Ok(store)) => {
-                let policy = facts.policy.insert(self.settings.config.policy);
-                match self
-                    .retention
-                    .longest(&store, &self.member.member_ids(), now_ms)
-                {
-                    Ok(retention_ms) => policy.retention_ms = retention_ms,
-                    Err(error) => return (Outcome::Listed(Err(error)), facts),
+            Outcome::Listed { listing, .. } => {
+                if let (Ok(listed), Ok(store)) = (&mut *listing, self.store()) {
+                    match self.retention.longest(&store, &listed.members, now_ms) {
+                        Ok(retention_ms) => listed.policy.retention_ms = retention_ms,
+                        Err(error) => *listing = Err(error),
+                    }
                 }
             }
             _ => {}
         }
-        (outcome, facts)
     }
 
     fn prove(&self, proofs: &flume::Receiver<Proof>) {

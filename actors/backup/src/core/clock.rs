@@ -2,8 +2,6 @@
 //!
 //! Every clock is held as its offset from the monotonic clock.
 
-use crate::brief::Reading;
-
 /// The wall clock has stepped if it moves by more than this against the monotonic clock.
 const STEP_MS_MIN: u64 = 1_000;
 /// Two clocks agree if they differ by at most this. S3 tells its time in whole seconds.
@@ -12,6 +10,25 @@ const SKEW_MS_MAX: u64 = 3_000;
 const STORE_READING_MS: u64 = 6 * 3_600_000;
 /// How long a reading of a peer's clock counts. Peers are probed every four seconds.
 const PEER_READING_MS: u64 = 15_000;
+
+/// Another clock, at a moment of the member's monotonic clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reading {
+    pub(crate) taken_ms: u64,
+    time_ms: u64,
+}
+
+impl Reading {
+    /// At `taken_ms` of the monotonic clock, the other showed `time_ms` since 1970.
+    pub fn new(taken_ms: u64, time_ms: u64) -> Self {
+        Self { taken_ms, time_ms }
+    }
+
+    pub(crate) fn offset_ms(self) -> i64 {
+        let signed = |ms: u64| ms.min(1 << 62).cast_signed();
+        signed(self.time_ms) - signed(self.taken_ms)
+    }
+}
 
 /// The result of the vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

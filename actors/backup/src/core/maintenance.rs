@@ -1,8 +1,7 @@
 //! Base snapshots, reading back, merging and retention. Only an uploader does them.
 
 use super::{Activity, Core, SURVEY_INTERVALS, State};
-use crate::brief::Facts;
-use crate::job::{Head, Job, Maintained};
+use crate::job::{Head, Listing, Maintained, Task};
 use rusd_backup_archive::plan::{MERGE_INTERVALS, Policy};
 use rusd_backup_archive::{Catalog, Claim, Intent, Inventory, Piece, Result, Sweep};
 use rusd_messages::{MemoryBudget, MemoryLimit};
@@ -46,7 +45,7 @@ pub(super) struct Maintenance {
     spent: u64,
     pub sweep: Sweep,
     /// Of the last listing.
-    pages: u64,
+    pub pages: u64,
 }
 
 impl Maintenance {
@@ -107,7 +106,7 @@ impl Core {
             let intervals = (INTERVALS_PER_PAGE * self.maintenance.pages)
                 .clamp(PAUSE_INTERVALS.0, PAUSE_INTERVALS.1);
             self.maintenance.due_ms = self.now_ms + self.intervals_ms(intervals).min(PAUSE_MS_MAX);
-            self.run(Job::List);
+            self.run(Task::List);
         }
     }
 
@@ -177,14 +176,8 @@ impl Core {
         (past, unproven.chain(needed_ms).min().unwrap_or(u64::MAX))
     }
 
-    pub(super) fn take_catalog(&mut self, catalog: Result<Catalog>, facts: Facts) {
-        self.maintenance.pages = facts.pages;
-        self.maintenance.sweep = facts.sweep.unwrap_or_default();
-        let has_notes = facts.inventory.is_some();
-        let mut inventory = match catalog {
-            Ok(catalog) => facts.inventory.unwrap_or_else(|| Inventory::from(catalog)),
-            Err(error) => return self.end_maintenance(Err(error)),
-        };
+    pub(super) fn take_listing(&mut self, listing: Listing) {
+        let mut inventory = listing.inventory;
         // Points also expire while the store is too full for a new object.
         let store_ms =
             (self.clock.store).map(|it| self.now_ms.saturating_add_signed(it.offset_ms()));
@@ -195,8 +188,8 @@ impl Core {
             self.maintenance.is_running = false;
             return;
         };
-        let policy = facts.policy.unwrap_or(self.config.policy);
-        self.check_retention(claim, &policy, &facts.members);
+        let policy = listing.policy;
+        self.check_retention(claim, &policy, &listing.members);
         let (inventory, kept_ms) = self.own_past(&inventory, &head, &policy);
         let (time_ms, trusted) = (self.time_ms(), inventory.trusted());
         let timeline = trusted.timeline(claim.timeline);
@@ -204,7 +197,7 @@ impl Core {
         let rekeying = self.rekeying(timeline);
         let is_due = policy.is_base_due(timeline, time_ms)
             || self.maintenance.damaged > (claim.timeline, base.map_or(0, |it| it.point.index))
-            || has_notes && base.is_some_and(|it| inventory.sum(it).is_none())
+            || base.is_some_and(|it| inventory.sum(it).is_none())
             || rekeying.is_some_and(|(due_ms, _)| due_ms <= self.now_ms)
             || self.is_base_requested();
         if let Some((due_ms, _)) = rekeying.filter(|_| !is_due) {
@@ -231,7 +224,7 @@ impl Core {
             .maintenance
             .spent_intents(&inventory, head, self.now_ms);
         plan.logs.extend(spent);
-        self.run(Job::Maintain {
+        self.run(Task::Maintain {
             claim,
             base_from_ms: is_due.then(|| times.fold(head.tip.point.time_ms, u64::max)),
             plan,
@@ -239,7 +232,7 @@ impl Core {
         self.maintenance.damaged = (claim.timeline, 0);
     }
 
-    pub(super) fn take_maintained(&mut self, maintained: Maintained, facts: &Facts) {
+    pub(super) fn take_maintained(&mut self, maintained: Maintained) {
         self.maintenance.damaged.1 = maintained.damaged_through;
         if let Some(base) = maintained.base {
             info!(
@@ -255,7 +248,7 @@ impl Core {
                 head.newest_ms = Some(head.tip.point.time_ms.max(base.point.time_ms));
                 self.status.newest_ms = head.newest_ms;
             }
-            if facts.is_read_back {
+            if maintained.is_read_back {
                 self.serve_request(base, self.maintenance.begun_ms);
             }
         }
@@ -265,7 +258,7 @@ impl Core {
         self.end_maintenance(maintained.error.map_or(Ok(()), Err));
     }
 
-    fn end_maintenance(&mut self, result: Result<()>) {
+    pub(super) fn end_maintenance(&mut self, result: Result<()>) {
         self.maintenance.is_running = false;
         if (self
             .failures

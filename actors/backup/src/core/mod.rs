@@ -29,14 +29,16 @@ mod request;
 mod sampling;
 mod state;
 mod surveys;
+#[cfg(test)]
+mod tests;
 mod uploads;
 
 pub(crate) use clock::Belief;
+pub use clock::Reading;
 pub use health::Health;
 pub use sampling::Surroundings;
 
-use crate::brief::{Brief, Facts, News, Overview};
-use crate::job::{Head, Job, Outcome};
+use crate::job::{Head, Job, News, Outcome, Overview, Task};
 use crate::lineage::Lineage;
 use clock::Clock;
 use failures::{Activity, Failures};
@@ -112,7 +114,7 @@ pub struct Sample {
 #[derive(Clone, Debug)]
 pub enum Effect {
     /// Give this to a worker.
-    Run(Job),
+    Run(Box<Job>),
     /// Have the Raft log retain the entries after this index.
     Hold(u64),
 }
@@ -178,17 +180,13 @@ pub struct Core {
     maintenance: Maintenance,
     failures: Failures,
     status: Status,
-    effects: Vec<Effect>,
+    /// The tasks since the last call of `effects`.
+    tasks: Vec<Task>,
 }
 
 impl Core {
     /// A core that retains the whole log until its first survey.
-    pub fn new(config: Config, log_begins_after: u64) -> Self {
-        Self::with_options(config, Options::default(), log_begins_after)
-    }
-
-    /// As [`new`](Self::new), with all settings.
-    pub fn with_options(config: Config, options: Options, log_begins_after: u64) -> Self {
+    pub fn new(config: Config, options: Options, log_begins_after: u64) -> Self {
         Self {
             config,
             options,
@@ -219,18 +217,18 @@ impl Core {
             maintenance: Maintenance::default(),
             failures: Failures::default(),
             status: Status::default(),
-            effects: Vec::new(),
+            tasks: Vec::new(),
         }
     }
 
-    /// What goes with the jobs of the last [`effects`](Self::effects).
-    pub fn brief(&self) -> Brief {
-        Brief {
-            belief: Some(self.clock.belief),
+    fn job(&self, task: Task) -> Job {
+        Job {
+            task,
+            belief: self.clock.belief,
             claim: self.head.and_then(|head| head.claim),
             is_own: self.own_head().is_some(),
             accepted: self.accepted,
-            config: Some(self.config),
+            config: self.config,
             options: self.options,
             lines: self.overview.lines.clone(),
             ends: self.overview.ends.clone(),
@@ -247,39 +245,40 @@ impl Core {
         }
     }
 
-    /// Takes the outcome of a job that was performed without a brief.
-    pub fn done(&mut self, outcome: Outcome) {
-        let facts = Facts {
-            commit: Some((self.now_ms, self.applied())),
-            ..Facts::default()
-        };
-        self.report(outcome, facts);
-    }
-
     /// Takes the outcome of a job.
-    pub fn report(&mut self, outcome: Outcome, facts: Facts) {
-        let is_slow = matches!(outcome, Outcome::Listed(_) | Outcome::Maintained(_));
-        self.is_busy &= is_slow;
-        if let Some(reading) = facts.store_clock {
-            self.clock.store = Some(reading);
-            self.vote();
-        }
-        if let Some((asked_ms, index)) = facts.commit {
-            self.marks.learn_end(asked_ms, index);
-        }
-        if let Some(position) = facts.noted {
-            self.take_noted(position);
-        }
+    pub fn done(&mut self, outcome: Outcome) {
+        self.is_busy &= matches!(outcome, Outcome::Listed { .. } | Outcome::Maintained(_));
         match outcome {
-            Outcome::Surveyed(head) => {
-                self.surveys.finish(&facts, self.now_ms);
-                self.take_survey(head, facts);
+            Outcome::Surveyed {
+                survey,
+                commit,
+                pages,
+            } => {
+                if let Some(reading) = survey.as_ref().ok().and_then(|it| it.store_clock) {
+                    self.clock.store = Some(reading);
+                    self.vote();
+                }
+                if let Some((asked_ms, index)) = commit {
+                    self.marks.learn_end(asked_ms, index);
+                }
+                let is_full = survey.as_ref().is_ok_and(|it| it.overview.is_some());
+                self.surveys.finish(pages, is_full, self.now_ms);
+                self.take_survey(survey.map(|it| *it));
             }
-            Outcome::Compared(verdict) => self.take_verdict(verdict),
             Outcome::Claimed(claim) => self.take_claim(claim),
             Outcome::Uploaded(uploaded) => self.take_upload(uploaded),
-            Outcome::Listed(catalog) => self.take_catalog(catalog, facts),
-            Outcome::Maintained(maintained) => self.take_maintained(maintained, &facts),
+            Outcome::Listed {
+                listing,
+                sweep,
+                pages,
+            } => {
+                (self.maintenance.sweep, self.maintenance.pages) = (sweep, pages);
+                match listing {
+                    Ok(listing) => self.take_listing(*listing),
+                    Err(error) => self.end_maintenance(Err(error)),
+                }
+            }
+            Outcome::Maintained(maintained) => self.take_maintained(maintained),
         }
         self.drive();
     }
@@ -297,7 +296,11 @@ impl Core {
 
     /// The effects since the last call.
     pub fn effects(&mut self) -> Vec<Effect> {
-        std::mem::take(&mut self.effects)
+        let hold = self.hold.unwrap_or(self.recent());
+        let hold = (self.hold_given.replace(hold) != Some(hold)).then_some(Effect::Hold(hold));
+        let tasks = std::mem::take(&mut self.tasks).into_iter();
+        let jobs = tasks.map(|task| Effect::Run(Box::new(self.job(task))));
+        jobs.chain(hold).collect()
     }
 
     /// The values of the metrics.
@@ -331,9 +334,9 @@ impl Core {
         heartbeat_ms(self.config.policy.interval_ms)
     }
 
-    fn run(&mut self, job: Job) {
-        self.is_busy |= !job.is_slow();
-        self.effects.push(Effect::Run(job));
+    fn run(&mut self, task: Task) {
+        self.is_busy |= !task.is_slow();
+        self.tasks.push(task);
     }
 
     fn drive(&mut self) {
@@ -355,10 +358,6 @@ impl Core {
             }
         }
         self.maintain();
-        let hold = self.hold.unwrap_or(self.recent());
-        if self.hold_given.replace(hold) != Some(hold) {
-            self.effects.push(Effect::Hold(hold));
-        }
     }
 
     fn set_head(&mut self, head: Head) {

@@ -2,8 +2,7 @@
 
 use super::state::{State, Uploader};
 use super::{Activity, Core, SURVEY_INTERVALS};
-use crate::brief::{Facts, News};
-use crate::job::{Head, Job, Verdict};
+use crate::job::{Head, News, Survey, Task};
 use crate::relation::Relation;
 use rusd_backup_archive::{ArchiveError, Claim, Kind, Point, Result, Tip};
 use tracing::{info, warn};
@@ -69,17 +68,18 @@ impl Core {
         is_sure && head.tip.point.time_ms > self.time_ms() + self.heartbeat_ms().max(10_000)
     }
 
-    pub(super) fn take_survey(&mut self, head: Result<Head>, facts: Facts) {
-        if head.as_ref().is_err_and(|it| it.kind == Kind::Damaged) {
+    pub(super) fn take_survey(&mut self, survey: Result<Survey>) {
+        if survey.as_ref().is_err_and(|it| it.kind == Kind::Damaged) {
             self.distrust_head();
         }
-        let Some(head) = self.failures.note(Activity::Survey, head, self.now_ms) else {
+        let Some(survey) = self.failures.note(Activity::Survey, survey, self.now_ms) else {
             return self.restart_wait();
         };
+        let head = survey.head;
         if matches!(self.state, State::Unsurveyed) && head.timeline > 0 {
             self.clock.resume(self.now_ms, head.tip.point.time_ms);
         }
-        let last_timeline = facts
+        let last_timeline = survey
             .overview
             .as_ref()
             .map_or(head.timeline, |it| it.last_timeline);
@@ -92,9 +92,9 @@ impl Core {
             Some((head.timeline, head.tip)),
             Some(self.surveys.started_ms),
         );
-        self.news = facts.news.unwrap_or_default();
-        let (is_whole, forks) = (facts.overview.is_some(), self.overview.forks);
-        if let Some(overview) = facts.overview {
+        self.news = survey.news;
+        let (is_whole, forks) = (survey.overview.is_some(), self.overview.forks);
+        if let Some(overview) = survey.overview {
             self.overview = overview;
         }
         if self.overview.forks > forks {
@@ -112,19 +112,7 @@ impl Core {
         }
         self.set_head(head);
         self.status.newest_ms = self.status.newest_ms.min(head.newest_ms);
-        match (facts.relation, head.claim) {
-            (Some(relation), _) => self.judge(&head, relation),
-            // The survey was performed without a brief.
-            _ if head.timeline == 0 => self.judge(&head, Relation::Successor),
-            (_, Some(claim)) if self.brief().proven(&claim) >= Some(head.tip.point.index) => {
-                self.take_verdict(Verdict::Same);
-            }
-            _ => self.run(Job::Compare {
-                tip: head.tip,
-                applied: self.applied(),
-                asks_leader: self.sample.leader.is_some(),
-            }),
-        }
+        self.judge(&head, survey.relation);
         self.note_rival(head.has_rival);
         if is_whole {
             self.confirm_request();
@@ -168,24 +156,6 @@ impl Core {
             _ => Ok(()),
         };
         self.failures.note(Activity::Keeping, kept, self.now_ms);
-    }
-
-    pub(super) fn take_verdict(&mut self, verdict: Verdict) {
-        let Some(head) = self.head else { return };
-        let relation = match verdict {
-            _ if head
-                .claim
-                .is_none_or(|it| it.cluster != self.config.cluster) =>
-            {
-                Relation::Foreign
-            }
-            Verdict::Same if self.sample.log_begins_after > head.tip.point.index => Relation::Gap,
-            Verdict::Same => Relation::Own,
-            Verdict::Behind => Relation::Behind,
-            Verdict::Gone => Relation::Unproven,
-            Verdict::Differs => Relation::Foreign,
-        };
-        self.judge(&head, relation);
     }
 
     /// Chooses the state. Time decides only which member acts, and when a failure is reported.
@@ -276,7 +246,7 @@ impl Core {
             time_ms: self.time_ms().max(floor_ms),
             revision: mark.revision,
         };
-        self.run(Job::Claim(Claim {
+        self.run(Task::Claim(Claim {
             timeline: head.timeline.max(self.overview.last_timeline) + 1,
             id: self.config.claim_id,
             cluster: self.config.cluster,

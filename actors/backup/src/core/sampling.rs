@@ -1,7 +1,6 @@
 //! Takes the samples of the member: what time it is, what it has applied, and whether it may be catching up.
 
-use super::{Core, Sample};
-use crate::brief::Reading;
+use super::{Core, Reading, Sample};
 use rusd_backup_archive::segment::Mark;
 use tracing::{info, warn};
 
@@ -25,13 +24,8 @@ pub struct Surroundings {
 }
 
 impl Core {
-    /// Takes the time of a monotonic clock, and a sample.
-    pub fn tick(&mut self, now_ms: u64, sample: Sample) {
-        self.tick_with(now_ms, sample, Surroundings::default());
-    }
-
-    /// As [`tick`](Self::tick), with all that the member knows.
-    pub fn tick_with(&mut self, now_ms: u64, sample: Sample, around: Surroundings) {
+    /// Takes the time of a monotonic clock, and what the member knows.
+    pub fn tick(&mut self, now_ms: u64, sample: Sample, around: Surroundings) {
         let has_stalled = self.started_ms.is_some() && now_ms > self.now_ms + STALL_MS;
         self.now_ms = self.now_ms.max(now_ms);
         self.started_ms.get_or_insert(self.now_ms);

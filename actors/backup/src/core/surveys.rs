@@ -1,8 +1,7 @@
 //! Decides when the member surveys the archive. A store charges for each page of a listing, so pages set the pace.
 
 use super::{Activity, Core, SURVEY_INTERVALS, State};
-use crate::brief::Facts;
-use crate::job::Job;
+use crate::job::Task;
 use rusd_backup_archive::Tip;
 
 /// A full survey is due after this many upload intervals for each page of the last one.
@@ -38,11 +37,11 @@ impl Surveys {
         }
     }
 
-    pub(super) fn finish(&mut self, facts: &Facts, now_ms: u64) {
+    pub(super) fn finish(&mut self, pages: u64, is_full: bool, now_ms: u64) {
         self.ended_ms = now_ms;
-        self.pages = (self.pages.1, facts.pages);
-        if facts.overview.is_some() {
-            self.full_pages = facts.pages;
+        self.pages = (self.pages.1, pages);
+        if is_full {
+            self.full_pages = pages;
         }
     }
 }
@@ -109,7 +108,7 @@ impl Core {
         if is_full {
             self.surveys.full_ms = Some(self.now_ms);
         }
-        self.run(Job::Survey {
+        self.run(Task::Survey {
             since: self.surveys.found,
             is_full,
         });

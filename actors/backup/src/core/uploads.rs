@@ -1,7 +1,7 @@
 //! Decides when the uploader writes a segment or a heartbeat.
 
 use super::{Activity, Core, PACE_MS_MAX, SURVEY_INTERVALS, State};
-use crate::job::{Job, Uploaded};
+use crate::job::{Task, Uploaded};
 use rusd_backup_archive::{Result, Shape, Tip};
 
 impl Core {
@@ -23,10 +23,10 @@ impl Core {
         uploader.goal = self.marks.applied();
         if uploader.goal > tip.point.index {
             let (from, marks) = (tip, self.marks.pending(self.time_ms(), PACE_MS_MAX));
-            self.run(Job::Upload { claim, from, marks });
+            self.run(Task::Upload { claim, from, marks });
         } else if is_heartbeat || uploader.needs_idle {
             let is_heartbeat = !uploader.needs_idle;
-            self.run(Job::Idle {
+            self.run(Task::Idle {
                 timeline,
                 tip,
                 is_heartbeat,
@@ -50,7 +50,7 @@ impl Core {
             uploader.alive_due_ms = next_ms;
             let is_heartbeat = self.applied() == tip.point.index;
             tip.point.time_ms += 1;
-            self.run(Job::Idle {
+            self.run(Task::Idle {
                 timeline,
                 tip,
                 is_heartbeat,
@@ -60,7 +60,10 @@ impl Core {
 
     pub(super) fn take_upload(&mut self, uploaded: Result<Uploaded>) {
         match self.failures.note(Activity::Upload, uploaded, self.now_ms) {
-            Some(Uploaded::Object(object)) => {
+            Some(Uploaded::Object { object, is_noted }) => {
+                if is_noted {
+                    self.take_noted((object.timeline, object.last()));
+                }
                 self.status.uploaded_bytes += object.bytes;
                 if let State::Uploading(uploader) = &mut self.state {
                     uploader.needs_idle = object.shape == Shape::Segment;

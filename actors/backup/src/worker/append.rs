@@ -2,8 +2,7 @@
 
 use super::evidence::tip_of;
 use super::{SEGMENT_ENTRIES_MAX, Worker};
-use crate::brief::Brief;
-use crate::job::{Uploaded, Verdict};
+use crate::job::{Job, Uploaded, Verdict};
 use crate::relation::Bond;
 use rusd_backup_archive::segment::{Entry, Mark, Segment, last_anchor};
 use rusd_backup_archive::{Claim, Intent, Lister, Result, Tie, Tip};
@@ -75,35 +74,35 @@ impl Worker<'_> {
         claim: &Claim,
         from: Tip,
         marks: &[Mark],
-        brief: &Brief,
+        job: &Job,
     ) -> Result<Uploaded> {
         let goal = marks.last().map_or(from.point.index, |mark| mark.index);
-        let mut segment = match self.reserve(claim, (from, goal), brief.surveyed_ms)? {
+        let mut segment = match self.reserve(claim, (from, goal), job.surveyed_ms)? {
             Reserved::Entries(entries) => Segment::new(claim, from, entries, marks),
             Reserved::Ahead => return Ok(Uploaded::Unconfirmed),
             Reserved::Refused => return Ok(Uploaded::Gone),
         };
         self.member.describe(&mut segment);
         let written = segment.write(self.objects, self.recipients, from, self.id);
-        written.map(Uploaded::Object)
+        written.map(|it| self.note_reach(it, job))
     }
 
     /// Whether the timeline has this member's entries through `index`, or is now bound to get them.
-    pub(super) fn reserve_through(&self, claim: &Claim, index: u64, brief: &Brief) -> Result<bool> {
+    pub(super) fn reserve_through(&self, claim: &Claim, index: u64, job: &Job) -> Result<bool> {
         for _ in 0..LISTINGS_MAX {
             if self
                 .member
                 .provenance()
                 .through(Tie::Own, claim)
-                .max(brief.proven(claim))
+                .max(job.proven(claim))
                 >= Some(index)
             {
                 return Ok(true);
             }
-            let (listed_ms, guess) = (self.member.now_ms(), brief.proven(claim).unwrap_or(0));
+            let (listed_ms, guess) = (self.member.now_ms(), job.proven(claim).unwrap_or(0));
             let timeline = Lister::new(self.objects).log_end(claim.timeline, guess)?;
             if self
-                .bond((claim.timeline, &timeline), Some(*claim), brief, false)?
+                .bond((claim.timeline, &timeline), Some(*claim), job, false)?
                 .0
                 != Bond::Same
             {

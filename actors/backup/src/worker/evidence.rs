@@ -1,8 +1,7 @@
 //! Gathers what the member's log and its provenance prove about each timeline.
 
 use super::Worker;
-use crate::brief::Brief;
-use crate::job::Verdict;
+use crate::job::{Job, Verdict};
 use crate::relation::Bond;
 use rusd_backup_archive::{
     Anchor, Claim, Descent, Intent, Kind, Lines, Lister, Result, Tie, Timeline, Tip,
@@ -37,7 +36,7 @@ impl Worker<'_> {
         &self,
         (number, timeline): (u32, &Timeline),
         claim: Option<Claim>,
-        brief: &Brief,
+        job: &Job,
         reads_intents: bool,
     ) -> Result<(Bond, u64)> {
         let (tip, provenance) = (tip_of(timeline, claim), self.member.provenance());
@@ -61,13 +60,11 @@ impl Worker<'_> {
             return Ok((Bond::Ancestor, intended.fold(through, u64::max)));
         }
         if recorded(Tie::Replaced).is_some()
-            || claim
-                .zip(brief.config)
-                .is_some_and(|it| it.0.cluster != it.1.cluster)
+            || claim.is_some_and(|it| it.cluster != job.config.cluster)
         {
             return Ok((Bond::Other, 0));
         }
-        let own = recorded(Tie::Own).max(claim.and_then(|it| brief.proven(&it)));
+        let own = recorded(Tie::Own).max(claim.and_then(|it| job.proven(&it)));
         let mut through = own.unwrap_or(0);
         let has_tip = own >= Some(tip.point.index);
         match self.compare_end(tip.point.index, tip.anchor) {
@@ -100,34 +97,34 @@ impl Worker<'_> {
     /// The links of a new timeline. None if the archive has changed, so that the number is not the next one.
     ///
     /// It seals the timelines that another member of this cluster may still continue, which would look like a fork.
-    fn descent(&self, next: u32, brief: &Brief) -> Result<Option<Descent>> {
+    fn descent(&self, next: u32, job: &Job) -> Result<Option<Descent>> {
         let mut lister = Lister::new(self.objects);
-        let mut inventory = lister.outline(&brief.ends)?;
-        lister.add_newest(&mut inventory, brief.claim.map_or(0, |it| it.timeline))?;
+        let mut inventory = lister.outline(&job.ends)?;
+        lister.add_newest(&mut inventory, job.claim.map_or(0, |it| it.timeline))?;
         let catalog = inventory.catalog;
         if catalog.timelines.keys().next_back().map_or(1, |it| it + 1) != next {
             return Ok(None);
         }
-        let lines = Lines::read(self.objects, &catalog, &brief.lines)?;
+        let lines = Lines::read(self.objects, &catalog, &job.lines)?;
         let (mut descent, open, provenance) = (
-            Descent::new(brief.config.and_then(|it| it.policy.retention_ms)),
+            Descent::new(job.config.policy.retention_ms),
             lines.open(&catalog),
             self.member.provenance(),
         );
         for (&number, timeline) in &catalog.timelines {
             let (claim, end) = (lines.claim(number), lines.end(&catalog, number));
-            let (bond, through) = self.bond((number, timeline), claim, brief, true)?;
+            let (bond, through) = self.bond((number, timeline), claim, job, true)?;
             if through > 0 {
                 descent.inherit(&lines, &catalog, number, through);
             }
             let restored = claim.and_then(|it| provenance.through(Tie::Replaced, &it));
-            if let Some(index) = brief.takes_over.then_some(end.index).or(restored) {
+            if let Some(index) = job.takes_over.then_some(end.index).or(restored) {
                 descent.replace(number, (index, end.time_ms));
             }
             let seals = match bond {
                 Bond::Same | Bond::Truncated | Bond::Closed => true,
                 Bond::Unknown | Bond::Behind => {
-                    brief.takes_over && open.contains(&number) || !timeline.has_data()
+                    job.takes_over && open.contains(&number) || !timeline.has_data()
                 }
                 Bond::Ancestor | Bond::Other => false,
             };
@@ -136,13 +133,13 @@ impl Worker<'_> {
                 descent.replace(number, (last, u64::MAX));
             }
         }
-        if brief.takes_over {
+        if job.takes_over {
             descent.replace_former_archive();
         }
         Ok(Some(descent))
     }
 
-    pub(super) fn claim(&self, mut claim: Claim, brief: &Brief) -> Result<Option<Claim>> {
+    pub(super) fn claim(&self, mut claim: Claim, job: &Job) -> Result<Option<Claim>> {
         // A member that is cut off must not supersede the timeline of the majority.
         if self.member.commit_index().is_none() {
             return Ok(None);
@@ -151,22 +148,22 @@ impl Worker<'_> {
         let after = index.saturating_sub(crate::core::ANCHOR_ENTRIES);
         let after = after.max(self.member.sample().log_begins_after);
         claim.start.anchor = self.anchor_in(after, index)?.flatten().unwrap_or_default();
-        let Some(descent) = self.descent(claim.timeline, brief)? else {
+        let Some(descent) = self.descent(claim.timeline, job)? else {
             return Ok(None);
         };
         match claim.write_with_descent(self.objects, &descent) {
             Err(error) if error.kind == Kind::Exists => return Ok(None),
             written => written?,
         }
-        self.record(&claim, index, brief);
+        self.record(&claim, index, job);
         Ok(Some(claim))
     }
 
     /// Stores that the member's log equals a timeline through an index.
-    pub(super) fn record(&self, claim: &Claim, through: u64, brief: &Brief) {
+    pub(super) fn record(&self, claim: &Claim, through: u64, job: &Job) {
         self.member.amend(&|provenance| {
             provenance.note(Tie::Own, claim, through);
-            provenance.note_archive(brief.options.archive);
+            provenance.note_archive(job.options.archive);
         });
         self.member.remember(crate::Lineage::of(claim));
     }

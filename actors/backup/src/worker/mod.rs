@@ -6,9 +6,8 @@ mod proof;
 mod survey;
 mod upkeep;
 
-use crate::brief::{Brief, Facts};
 use crate::core::{Sample, Surroundings};
-use crate::job::{Job, Outcome, Uploaded, Verdict};
+use crate::job::{Job, Outcome, Task, Uploaded, Verdict};
 use crate::lineage::Lineage;
 use rusd_backup_archive::segment::{self, Entry, Segment, last_anchor};
 use rusd_backup_archive::{
@@ -123,69 +122,68 @@ pub struct Worker<'a> {
 }
 
 impl Worker<'_> {
-    /// Performs a job without a brief.
-    pub fn perform(&self, job: Job) -> Outcome {
-        self.perform_with(job, &Brief::default()).0
-    }
-
     /// Performs a job.
-    pub fn perform_with(&self, job: Job, brief: &Brief) -> (Outcome, Facts) {
-        let (mut facts, mut lister) = (Facts::default(), Lister::new(self.objects));
-        let outcome = match job {
-            Job::Survey { since, is_full } => {
-                Outcome::Surveyed(self.survey(&mut lister, (since, is_full), brief, &mut facts))
+    pub fn perform(&self, job: &Job) -> Outcome {
+        let mut lister = Lister::new(self.objects);
+        match job.task {
+            Task::Survey { since, is_full } => {
+                let asked_ms = job.asks_commit.then(|| self.member.now_ms());
+                Outcome::Surveyed {
+                    commit: asked_ms.and_then(|it| Some((it, self.member.commit_index()?))),
+                    survey: self
+                        .survey(&mut lister, (since, is_full), job)
+                        .map(Box::new),
+                    pages: lister.pages(),
+                }
             }
-            Job::Compare {
-                tip,
-                applied,
-                asks_leader,
-            } => Outcome::Compared(self.compare(tip, applied, asks_leader)),
-            Job::Claim(claim) => Outcome::Claimed(self.claim(claim, brief)),
-            Job::Upload { claim, from, marks } => Outcome::Uploaded(
-                self.if_in_place(brief, || self.upload(&claim, from, &marks, brief)),
-            ),
-            Job::Idle {
+            Task::Claim(claim) => Outcome::Claimed(self.claim(claim, job)),
+            Task::Upload {
+                claim,
+                from,
+                ref marks,
+            } => Outcome::Uploaded(self.if_in_place(job, || self.upload(&claim, from, marks, job))),
+            Task::Idle {
                 timeline,
                 tip,
                 is_heartbeat,
             } => {
-                let time_ms = is_heartbeat.then(|| self.time_ms(brief));
-                Outcome::Uploaded(self.if_in_place(brief, || self.idle(timeline, tip, time_ms)))
+                let time_ms = is_heartbeat.then(|| self.time_ms(job));
+                Outcome::Uploaded(self.if_in_place(job, || self.idle(timeline, tip, time_ms, job)))
             }
-            Job::List => Outcome::Listed(self.list(&mut lister, brief, &mut facts)),
-            Job::Maintain {
+            Task::List => {
+                let mut sweep = job.sweep.clone();
+                Outcome::Listed {
+                    listing: self.list(&mut lister, &mut sweep, job).map(Box::new),
+                    sweep,
+                    pages: lister.pages(),
+                }
+            }
+            Task::Maintain {
                 claim,
                 base_from_ms,
-                plan,
-            } => {
-                Outcome::Maintained(self.maintain((&claim, base_from_ms, &plan), brief, &mut facts))
-            }
-        };
-        if let Outcome::Uploaded(Ok(Uploaded::Object(object))) = &outcome {
-            facts.noted = self.note_reach(object, brief);
+                ref plan,
+            } => Outcome::Maintained(self.maintain((&claim, base_from_ms, plan), job)),
         }
-        facts.pages = lister.pages();
-        (outcome, facts)
     }
 
-    /// Writes the note for an object, if one is due. After a failure it stays due for the next object.
-    fn note_reach(&self, object: &LogObject, brief: &Brief) -> Option<(u32, u64)> {
+    /// Writes the note for a new object, if one is due. After a failure it stays due for the next object.
+    fn note_reach(&self, object: LogObject, job: &Job) -> Uploaded {
         let (timeline, index) = (object.timeline, object.last());
         let note = Note {
             timeline,
             time_ms: object.tip.point.time_ms,
             remark: Remark::Reach { index },
         };
-        let is_due = (timeline, index) > brief.notes_after?;
-        (is_due && note.write(self.objects).is_ok()).then_some((timeline, index))
+        let is_due = job
+            .notes_after
+            .is_some_and(|after| (timeline, index) > after);
+        let is_noted = is_due && note.write(self.objects).is_ok();
+        Uploaded::Object { object, is_noted }
     }
 
     /// The present time. It does not follow a step of the wall clock.
-    fn time_ms(&self, brief: &Brief) -> u64 {
-        match brief.belief {
-            Some(belief) => belief.time_ms(self.member.now_ms()),
-            None => self.member.sample().mark.time_ms,
-        }
+    fn time_ms(&self, job: &Job) -> u64 {
+        job.belief.time_ms(self.member.now_ms())
     }
 
     /// Whether the archive still has this claim. Otherwise it may be another archive, which must not be changed.
@@ -199,10 +197,10 @@ impl Worker<'_> {
     /// Uploads, unless a mount has replaced the archive since the last survey.
     fn if_in_place(
         &self,
-        brief: &Brief,
+        job: &Job,
         upload: impl FnOnce() -> Result<Uploaded>,
     ) -> Result<Uploaded> {
-        match brief.claim.filter(|_| self.objects.is_directory()) {
+        match job.claim.filter(|_| self.objects.is_directory()) {
             Some(claim) if !self.has_claim(&claim)? => Ok(Uploaded::Gone),
             _ => upload(),
         }
@@ -255,13 +253,19 @@ impl Worker<'_> {
     }
 
     /// With a time, it records that nothing has changed until then.
-    fn idle(&self, timeline: u32, mut tip: Tip, time_ms: Option<u64>) -> Result<Uploaded> {
+    fn idle(
+        &self,
+        timeline: u32,
+        mut tip: Tip,
+        time_ms: Option<u64>,
+        job: &Job,
+    ) -> Result<Uploaded> {
         if let Some(time_ms) = time_ms {
             if self.member.commit_index() != Some(tip.point.index) {
                 return Ok(Uploaded::Unconfirmed);
             }
             tip.point.time_ms = time_ms.max(tip.point.time_ms + 1);
         }
-        segment::write_idle(self.objects, timeline, tip, self.id).map(Uploaded::Object)
+        segment::write_idle(self.objects, timeline, tip, self.id).map(|it| self.note_reach(it, job))
     }
 }

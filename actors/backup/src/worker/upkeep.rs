@@ -1,43 +1,34 @@
 //! Uploads a base snapshot, reads objects back, merges and deletes.
 
 use super::Worker;
-use crate::brief::{Brief, Facts};
-use crate::job::Maintained;
+use crate::job::{Job, Listing, Maintained};
 use rusd_backup_archive::base::{Prepared, Written};
 use rusd_backup_archive::plan::Plan;
-use rusd_backup_archive::{
-    ArchiveError, Catalog, Claim, Inventory, Kind, Lister, Piece, Result, segment,
-};
+use rusd_backup_archive::{ArchiveError, Claim, Kind, Lister, Piece, Result, Sweep, segment};
 use tracing::info;
 
 impl Worker<'_> {
     pub(super) fn list(
         &self,
         lister: &mut Lister<'_>,
-        brief: &Brief,
-        facts: &mut Facts,
-    ) -> Result<Catalog> {
-        // Without a brief, nothing carries the position of the sweep to the next run.
-        let inventory = match brief.claim {
-            None => Inventory::new(self.objects.list(None)?),
-            Some(claim) => {
-                let sweep = facts.sweep.insert(brief.sweep.clone());
-                let mut inventory = lister.outline(&brief.ends)?;
-                lister.add_newest(&mut inventory, claim.timeline)?;
-                lister.sweep(&mut inventory, sweep)?;
-                inventory
-            }
-        };
-        facts.members = self.member.member_ids();
-        Ok(facts.inventory.insert(inventory).catalog.clone())
+        sweep: &mut Sweep,
+        job: &Job,
+    ) -> Result<Listing> {
+        let mut inventory = lister.outline(&job.ends)?;
+        lister.add_newest(&mut inventory, job.claim.map_or(0, |it| it.timeline))?;
+        lister.sweep(&mut inventory, sweep)?;
+        Ok(Listing {
+            inventory,
+            members: self.member.member_ids(),
+            policy: job.config.policy,
+        })
     }
 
-    fn prepare(&self, claim: &Claim, from_ms: u64, brief: &Brief) -> Result<Prepared> {
+    fn prepare(&self, claim: &Claim, from_ms: u64, job: &Job) -> Result<Prepared> {
         let mut source = self.member.pin()?;
-        let time_ms = self.time_ms(brief);
+        let time_ms = self.time_ms(job);
         source.time_ms = time_ms.max(from_ms);
-        let is_undated = brief.belief.is_some_and(|it| !it.is_certain)
-            || from_ms > time_ms + segment::RAISED_MS_MAX;
+        let is_undated = !job.belief.is_certain || from_ms > time_ms + segment::RAISED_MS_MAX;
         source.prepare((claim, self.recipients), is_undated, &|| {
             self.check_running()
         })
@@ -47,12 +38,12 @@ impl Worker<'_> {
     /// upload, which then ends as soon as a compaction would wait for it.
     ///
     /// None if the timeline cannot get the entries before the base snapshot.
-    fn base(&self, claim: &Claim, from_ms: u64, brief: &Brief) -> Result<Option<Written>> {
+    fn base(&self, claim: &Claim, from_ms: u64, job: &Job) -> Result<Option<Written>> {
         let check = || self.check_running();
         if let Some((dir, guard)) = self.member.scratch() {
-            let prepared = guard().and_then(|()| self.prepare(claim, from_ms, brief));
+            let prepared = guard().and_then(|()| self.prepare(claim, from_ms, job));
             match prepared.and_then(|it| Ok((it.index(), it.spool(&dir, guard, &check)?))) {
-                Ok((index, _)) if !self.reserve_through(claim, index, brief)? => return Ok(None),
+                Ok((index, _)) if !self.reserve_through(claim, index, job)? => return Ok(None),
                 Ok((_, spooled)) => return spooled.upload(self.objects, &check).map(Some),
                 Err(error) => {
                     check()?;
@@ -60,9 +51,9 @@ impl Worker<'_> {
                 }
             }
         }
-        let prepared = self.prepare(claim, from_ms, brief)?;
+        let prepared = self.prepare(claim, from_ms, job)?;
         let guard = self.member.pin_guard();
-        let is_reserved = self.reserve_through(claim, prepared.index(), brief)?;
+        let is_reserved = self.reserve_through(claim, prepared.index(), job)?;
         is_reserved
             .then(|| prepared.upload(self.objects, &guard, &check))
             .transpose()
@@ -80,8 +71,7 @@ impl Worker<'_> {
     pub(super) fn maintain(
         &self,
         (claim, base_from_ms, plan): (&Claim, Option<u64>, &Plan),
-        brief: &Brief,
-        facts: &mut Facts,
+        job: &Job,
     ) -> Maintained {
         let mut done = Maintained::default();
         // The plan comes from a listing, which must have been of this archive.
@@ -95,7 +85,7 @@ impl Worker<'_> {
         }
         // A member that is cut off would stamp an old state with the present time.
         if let Some(from_ms) = base_from_ms.filter(|_| self.member.commit_index().is_some()) {
-            let uploaded = self.base(claim, from_ms, brief).and_then(|written| {
+            let uploaded = self.base(claim, from_ms, job).and_then(|written| {
                 let Some(written) = written else {
                     return Ok(());
                 };
@@ -105,10 +95,10 @@ impl Worker<'_> {
                 done.base = (!read.as_ref().is_err_and(is_bad)).then_some(written.base);
                 read
             });
-            facts.is_read_back = uploaded.is_ok();
+            done.is_read_back = uploaded.is_ok();
             done.error = uploaded.err();
         }
-        for piece in &brief.pieces {
+        for piece in &job.pieces {
             // It is missing if another member has merged it. Otherwise the next listing shows the hole.
             if let Some(error) = self
                 .read_back(piece)

@@ -2,8 +2,8 @@
 
 use crate::store::{EPOCH_MS, Store};
 use rusd_backup::{
-    Brief, Config, Core, Effect, Facts, FormerLog, Job, Lineage, Member, Options, Outcome, Reading,
-    Sample, Surroundings, Worker,
+    Config, Core, Effect, FormerLog, Job, Lineage, Member, Options, Outcome, Reading, Sample,
+    Surroundings, Task, Worker,
 };
 use rusd_backup_archive::plan::Policy;
 use rusd_backup_archive::segment::{Compaction, Entry, Mark, Segment};
@@ -60,9 +60,9 @@ pub struct Node {
     pub begins_after: u64,
     hold: u64,
     started_ms: u64,
-    /// With the time at which each is performed, and whether the process that asked for it still runs.
-    jobs: Vec<(u64, Job, bool, Brief)>,
-    outcomes: Vec<(u64, (Outcome, Facts))>,
+    /// With the time at which each is performed, whether the process that asked for it still runs, and its start.
+    jobs: Vec<(u64, Box<Job>, bool, u64)>,
+    outcomes: Vec<(u64, Outcome)>,
 }
 
 pub struct Cluster<'a> {
@@ -172,7 +172,7 @@ impl<'a> Cluster<'a> {
         let node = |id| Node {
             id,
             machine: empty_machine(),
-            core: Core::new(config, 0),
+            core: Core::new(config, Options::default(), 0),
             leader: Some(1),
             is_cut_off: false,
             skew_ms: 0,
@@ -230,11 +230,10 @@ impl<'a> Cluster<'a> {
         options.archive = self.archive;
         options.has_identity = self.identity.is_some();
         options.verify_interval_ms = self.verify_interval_ms;
-        node.core = Core::with_options(config, options, node.begins_after);
+        node.core = Core::new(config, options, node.begins_after);
         (node.hold, node.started_ms) = (node.begins_after, self.store.now_ms.get());
-        // A brief tells the time by the monotonic clock of the process that has ended.
         for job in &mut node.jobs {
-            (job.2, job.3) = (false, Brief::default());
+            job.2 = false;
         }
         node.outcomes.clear();
     }
@@ -386,7 +385,7 @@ impl<'a> Cluster<'a> {
             node.begins_after = node.begins_after.max(held.min(node.applied()));
             let view = View(self, &self.nodes[at]);
             let (now_ms, sample, around) = (view.now_ms(), view.sample(), view.surroundings());
-            self.nodes[at].core.tick_with(now_ms, sample, around);
+            self.nodes[at].core.tick(now_ms, sample, around);
             // A job leads to at most a few others before the core waits for a tick.
             for _ in 0..10 {
                 self.work(at);
@@ -403,13 +402,13 @@ impl<'a> Cluster<'a> {
             match effect {
                 Effect::Hold(index) => node.hold = index,
                 Effect::Run(job) => {
-                    let is_rival = |other: &(u64, Job, bool, Brief)| {
-                        other.2 && other.1.is_slow() == job.is_slow()
+                    let is_rival = |other: &(u64, Box<Job>, bool, u64)| {
+                        other.2 && other.1.task.is_slow() == job.task.is_slow()
                     };
                     assert!(!node.jobs.iter().any(is_rival), "two jobs for one worker");
-                    let due_ms =
-                        due_ms + self.survey_ms * u64::from(matches!(job, Job::Survey { .. }));
-                    node.jobs.push((due_ms, job, true, node.core.brief()));
+                    let due_ms = due_ms
+                        + self.survey_ms * u64::from(matches!(job.task, Task::Survey { .. }));
+                    node.jobs.push((due_ms, job, true, node.started_ms));
                 }
             }
         }
@@ -417,8 +416,11 @@ impl<'a> Cluster<'a> {
             .jobs
             .extract_if(.., |job| job.0 <= now_ms)
             .collect();
-        for (_, job, is_awaited, brief) in due {
-            let outcome = self.with_worker(at, |worker| worker.perform_with(job, &brief));
+        for (_, job, is_awaited, started_ms) in due {
+            // A job tells the time by the monotonic clock of its process, which may have ended.
+            let started_ms = std::mem::replace(&mut self.nodes[at].started_ms, started_ms);
+            let outcome = self.with_worker(at, |worker| worker.perform(&job));
+            self.nodes[at].started_ms = started_ms;
             let due_ms = self.due_ms();
             self.nodes[at]
                 .outcomes
@@ -426,7 +428,7 @@ impl<'a> Cluster<'a> {
         }
         let node = &mut self.nodes[at];
         for (_, outcome) in node.outcomes.extract_if(.., |outcome| outcome.0 <= now_ms) {
-            node.core.report(outcome.0, outcome.1);
+            node.core.done(outcome);
         }
         // A proof cannot wait for an upload here, because nothing runs beside it.
         let applied = node.applied();

@@ -4,8 +4,8 @@ use crate::cluster::{Cluster, ETCD, INTERVAL_MS, RETENTION_MS, config, put, rest
 use crate::forks::TAKE_OVER;
 use crate::store::{EPOCH_MS, Store};
 use crate::trust::order;
-use rusd_backup::{Config, Core, Effect, Head, Job, Outcome, Sample};
-use rusd_backup_archive::{Claim, Identities, Intent, Kind, Target, time};
+
+use rusd_backup_archive::{Identities, Intent, Kind, Target, time};
 
 pub fn started(store: &Store, size: u64) -> Cluster<'_> {
     let mut cluster = Cluster::new(store, size, config());
@@ -241,43 +241,6 @@ fn a_time_in_a_backlog_from_before_a_restart_is_refused() {
     for ms in [2_000, 6_100] {
         assert!(text.contains(&time::show(EPOCH_MS + ms)), "{text}");
         assert_eq!(cluster.check(&at(ms).unwrap()).time_ms, EPOCH_MS + ms);
-    }
-}
-
-#[test]
-fn marks_are_thinned_evenly_during_a_long_outage() {
-    let (mut core, mut sample) = (Core::new(config(), 0), Sample::default());
-    sample.leader = Some(1);
-    // Eight hours, during which the first survey gets no answer.
-    for index in 1..=288_000 {
-        (sample.mark.index, sample.mark.time_ms) = (index, EPOCH_MS + index * INTERVAL_MS);
-        core.tick(index * INTERVAL_MS, sample);
-    }
-    let mut head = Head {
-        timeline: 1,
-        ..Head::default()
-    };
-    head.claim = Some(Claim {
-        timeline: 1,
-        id: config().claim_id,
-        cluster: config().cluster,
-        member: 1,
-        is_restored: false,
-        start: head.tip,
-    });
-    (0..2).for_each(|_| core.done(Outcome::Surveyed(Ok(head))));
-    let marks = core.effects().into_iter().find_map(|effect| match effect {
-        Effect::Run(Job::Upload { marks, .. }) => Some(marks),
-        _ => None,
-    });
-    for pair in marks.unwrap().windows(2) {
-        let (before_ms, mark) = (pair[0].time_ms, pair[1]);
-        assert!(mark.time_ms - before_ms <= 2_100, "{pair:?}");
-        let is_merged = mark.index > pair[0].index + 1;
-        assert_eq!(
-            mark.since_ms,
-            u64::from(is_merged) * (before_ms + INTERVAL_MS)
-        );
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, ETCD, INTERVAL_MS, Node, RETENTION_MS, config, restore};
 use crate::store::{EPOCH_MS, Store};
-use rusd_backup::{Effect, Job};
+use rusd_backup::{Effect, Task};
 use rusd_backup_archive::{Archive, Identities, Target, Window};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -232,7 +232,8 @@ fn a_gap_is_found_if_followers_do_not_retain_their_log() {
 fn a_hole_is_found_if_a_new_leader_skips_its_backlog() {
     assert_found("a hole", |cluster| {
         cluster.tamper = |node: &Node, effect| {
-            if let Effect::Run(Job::Upload { from, marks, .. }) = effect
+            if let Effect::Run(job) = effect
+                && let Task::Upload { from, marks, .. } = &mut job.task
                 && let [.., skipped, _] = marks[..]
                 && node.id != 1
             {
@@ -246,7 +247,9 @@ fn a_hole_is_found_if_a_new_leader_skips_its_backlog() {
 fn deleting_parts_before_their_pack_exists_is_found() {
     assert_found("a hole", |cluster| {
         cluster.tamper = |_, effect| {
-            if let Effect::Run(Job::Maintain { plan, .. }) = effect {
+            if let Effect::Run(job) = effect
+                && let Task::Maintain { plan, .. } = &mut job.task
+            {
                 plan.logs
                     .extend(plan.merges.iter().flatten().map(|part| part.name()));
             }
