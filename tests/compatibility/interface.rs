@@ -1,29 +1,14 @@
-//! Every flag, variable, configuration key and route of each release since d290ad7 still exists.
+//! Every name in `releases/interface.txt` still exists.
 //!
-//! The names are in `releases/interface.txt`. Each check is also run on a name that never existed, which shows
-//! that it can fail.
+//! The tests of `rusdctl` and of `crates/backup-archive` check their own kinds.
 
 use crate::support::{self, Options, PATIENCE, Server};
+use rusd_kit::interface::{check, check_help};
 use rusd_settings::{Action, ConfigError};
-use std::collections::{BTreeSet, HashMap};
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::process::Command;
-
-const RELEASED: &str = include_str!("releases/interface.txt");
-
-/// Asserts that every listed name of a kind exists, and that `absent` does not.
-fn check(kind: &str, absent: &str, mut exists: impl FnMut(&str) -> bool) {
-    let names: BTreeSet<&str> = RELEASED
-        .lines()
-        .filter_map(|line| line.strip_prefix(kind)?.strip_prefix(' '))
-        .collect();
-    assert!(!names.is_empty(), "no {kind} is listed");
-    assert!(!exists(absent), "the check accepts the {kind} {absent}");
-    let gone: Vec<&str> = names.into_iter().filter(|name| !exists(name)).collect();
-    assert!(gone.is_empty(), "{kind}: {gone:?} no longer exist");
-}
+use std::process::{Child, Command, Stdio};
 
 /// Loads a configuration, in which every file has the text `file`. Returns the warnings.
 fn load(args: &[&str], variable: Option<&str>, file: &str) -> Result<String, ConfigError> {
@@ -68,26 +53,53 @@ fn configuration_keys_exist() {
 }
 
 #[test]
-fn commands_and_flags_of_rusdutl_exist() {
-    let mut helps = HashMap::new();
-    check("rusdutl", "snapshot restore --no-such-flag", |line| {
-        let (command, word) = line.rsplit_once(' ').unwrap_or(("", line));
-        let help = helps.entry(command.to_owned()).or_insert_with(|| {
-            let mut rusdutl = Command::new(env!("CARGO_BIN_EXE_rusdutl"));
-            let output = rusdutl.args(command.split_whitespace()).arg("--help");
-            String::from_utf8(output.output().unwrap().stdout).unwrap()
-        });
-        // A line of the help starts with a command, or with the short and the long form of a flag.
-        help.lines().any(|line| {
-            let starts_with_flag = line.trim_start().starts_with('-');
-            let words = line
-                .split([' ', ',', '[', '='])
-                .filter(|word| !word.is_empty());
-            words
-                .take(1 + usize::from(starts_with_flag))
-                .any(|found| found == word)
-        })
+fn commands_and_their_flags_exist() {
+    check_help("rusd", support::binary());
+    check_help("rusdutl", env!("CARGO_BIN_EXE_rusdutl"));
+}
+
+/// The schema refuses a value that it does not list.
+#[test]
+fn chart_values_exist() {
+    let schema = include_str!("../../packaging/helm/values.schema.json");
+    let schema: serde_json::Value = serde_json::from_str(schema).unwrap();
+    check("chart", "hooks.noSuchValue", |path| {
+        let keys = path.split('.');
+        !keys
+            .fold(&schema, |it, key| &it["properties"][key])
+            .is_null()
     });
+}
+
+#[test]
+fn metrics_exist() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().display();
+    let options = Options::args(&[
+        &format!("--backup-url=file://{path}/archive"),
+        &format!("--audit-log={path}/audit.log"),
+    ]);
+    let server = Server::start(&directory.path().join("data"), &options);
+    let scrape = server.http("/metrics");
+    check("metric", "rusd_no_such_metric", |name| {
+        scrape.contains(&format!("# TYPE {name} "))
+    });
+    // These are exported only after their first event.
+    check("event-metric", "rusd_no_such_metric", |name| {
+        let mut grep = Command::new("grep");
+        grep.args(["-qF", name, support::binary()])
+            .status()
+            .unwrap()
+            .success()
+    });
+}
+
+struct Proxy(Child);
+
+impl Drop for Proxy {
+    fn drop(&mut self) {
+        self.0.kill().and_then(|()| self.0.wait()).unwrap();
+    }
 }
 
 /// Whether a listener has a route such as `GET /health`. The body is not valid for any route, so nothing is changed.
@@ -149,7 +161,18 @@ fn routes_exist() {
     ] {
         check(kind, absent, |route| has_http_route(port, route));
     }
+    let port = support::free_port();
+    let mut command = Command::new(support::binary());
+    command.args(["grpc-proxy", "start"]).stderr(Stdio::null());
+    command.arg(format!("--endpoints=127.0.0.1:{client}"));
+    command.arg(format!("--listen-addr=127.0.0.1:{port}"));
+    let _proxy = Proxy(command.spawn().unwrap());
     let runtime = tokio::runtime::Runtime::new().unwrap();
+    let listens = || TcpStream::connect(("127.0.0.1", port)).is_ok();
+    assert!(runtime.block_on(support::reaches(true, PATIENCE, listens)));
+    check("proxy", "GET /no-such-path", |route| {
+        has_http_route(port, route)
+    });
     check("grpc", "/etcdserverpb.KV/NoSuchMethod", |path| {
         runtime.block_on(has_grpc_method(client, path))
     });

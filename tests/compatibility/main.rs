@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! data       data directories of each release and format
-//! interface  the flags, configuration keys and routes of the releases
+//! interface  the flags, keys, routes, metrics and chart values of the last release
 //! embedding  the embeddable store, by the names at the root of `rusd::storage`
 //! ```
 //!

@@ -412,3 +412,23 @@ fn a_segment_has_no_token_and_no_password() {
     );
     assert_eq!(object.tip.anchor.request, 7);
 }
+
+/// A variable is a setting of `object_store`, or this crate reads it by its name.
+#[test]
+#[cfg(all(feature = "azure", feature = "gcs"))]
+fn the_variables_of_the_last_release_are_read() {
+    use object_store::{aws::AmazonS3ConfigKey, azure::AzureConfigKey, gcp::GoogleConfigKey};
+    let sources = [
+        include_str!("../src/store/azure.rs"),
+        include_str!("../src/store/bucket.rs"),
+        include_str!("../src/store/s3.rs"),
+    ]
+    .concat();
+    rusd_kit::interface::check("store-variable", "AWS_NO_SUCH_VARIABLE", |name| {
+        let key = name.to_ascii_lowercase();
+        key.parse::<AmazonS3ConfigKey>().is_ok()
+            || key.parse::<AzureConfigKey>().is_ok()
+            || key.parse::<GoogleConfigKey>().is_ok()
+            || sources.contains(&format!("\"{name}\""))
+    });
+}

@@ -4,6 +4,9 @@
 
 mod console;
 
+use rusd_kit::interface;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::process::Command;
 
 /// The exit status, and standard output followed by standard error.
@@ -21,6 +24,24 @@ fn the_manual_and_the_completions_list_commands_and_flags() {
         assert_eq!(status, 0);
         assert!(text.contains("doctor") && text.contains("cacert"), "{text}");
     }
+}
+
+#[test]
+fn the_commands_flags_and_variables_of_the_last_release_exist() {
+    let program = env!("CARGO_BIN_EXE_rusdctl");
+    interface::check_help("rusdctl", program);
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = listener.local_addr().unwrap().to_string();
+    interface::check("rusdctl-variable", "ETCDCTL_NO_SUCH_VARIABLE", |name| {
+        let mut command = Command::new(program);
+        command.env_clear().env("ETCDCTL_ENDPOINTS", &endpoint);
+        command.env("ETCDCTL_COMMAND_TIMEOUT", "50ms");
+        let output = command
+            .env(name, OsStr::from_bytes(b"\xff"))
+            .arg("doctor")
+            .output();
+        String::from_utf8_lossy(&output.unwrap().stderr).contains(&format!("{name} is not valid"))
+    });
 }
 
 #[test]

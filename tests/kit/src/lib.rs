@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! args       the words and options of a script's command
+//! interface  the list of the names that the last release has documented
 //! test_size  the short or the long form of a slow test
 //! run_dir!   every script of a folder as a test of its own; a script that is not listed fails
 //! ```
@@ -9,6 +10,7 @@
 #![allow(clippy::panic)]
 
 mod args;
+pub mod interface;
 mod scripts;
 
 pub use args::{Args, latin};
