@@ -12,7 +12,6 @@ pub const SUPPORTED: &str = "3.5.21 or a later 3.5, 3.6 and 3.7";
 
 /// A behavior of older etcd patches that changes the replicated state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Quirk {
     /// Permissions are not checked in nested transactions.
     NestedTxnUnchecked = 1,

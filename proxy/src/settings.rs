@@ -43,7 +43,6 @@ pub struct Settings {
 
 /// The names of locks and elections in a namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum LockNames {
     /// They get the prefix.
     Prefixed,

@@ -342,9 +342,10 @@ fn checks_ms(cluster: &rusd_settings::Cluster, gates: &FeatureGates) -> BTreeMap
 }
 
 fn vetting(has_no_copy: bool) -> VettingConfig {
-    let mut config = VettingConfig::default();
-    config.has_no_copy = has_no_copy;
-    config
+    VettingConfig {
+        has_no_copy,
+        ..VettingConfig::default()
+    }
 }
 
 fn raft_parts(raft: rusd_settings::Raft, read_lease: bool, gates: &FeatureGates) -> RaftParts {

@@ -102,9 +102,10 @@ fn files(port: &str, security: &Security, urls: &[&Urls]) -> Vec<CertificateFile
 fn examine(data_dir: &Path, wal_dir: Option<&Path>) -> Details {
     let replaced = Replaced::of(data_dir, wal_dir);
     let shortage = replaced.crowds_the_member().ok().flatten();
-    let mut details = Details::default();
-    details.purge_risk = purge_risk(data_dir, wal_dir);
-    details.tool_traces = Some(tool_traces(data_dir));
-    details.set_aside = shortage.map(|it| (it, replaced.remedy()));
-    details
+    Details {
+        purge_risk: purge_risk(data_dir, wal_dir),
+        tool_traces: Some(tool_traces(data_dir)),
+        set_aside: shortage.map(|it| (it, replaced.remedy())),
+        ..Details::default()
+    }
 }

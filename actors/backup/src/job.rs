@@ -287,7 +287,6 @@ pub struct Proof {
 
 /// The result of a [`Proof`] that has not failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Proved {
     /// Another member has begun it.
     ByAnother,

@@ -8,7 +8,6 @@ use std::fmt;
 
 /// See the module. The member stores it with its data, as the text that `Display` gives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Lineage {
     /// Nothing links the data to an archive. A cluster that has bootstrapped begins like this.
     #[default]

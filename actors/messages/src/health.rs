@@ -16,7 +16,6 @@ const BYTES_MAX: usize = 16 << 10;
 
 /// See the module.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct Report {
     /// What rarely changes. A change is sent at once, and wakes the receiver.
     #[prost(message, required, tag = "1")]
@@ -46,7 +45,6 @@ pub struct Report {
 
 /// A part of a [`Report`].
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct Condition {
     /// The peers whose reports arrive.
     #[prost(fixed64, repeated, tag = "1")]

@@ -5,7 +5,6 @@ use rusd_proto::EtcdError;
 
 /// From the members actor to Raft.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum LeaderCommand {
     /// Step down at the next heartbeat, if this member still leads in that term.
     Resign(Term),
@@ -15,7 +14,6 @@ pub enum LeaderCommand {
 
 /// From the shutdown to the members actor: hand leadership to the best successor.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct HandOver {
     /// It is dropped if there is no successor. The caller needs a timeout of its own.
     pub reply: Reply<Result<(), EtcdError>>,

@@ -88,7 +88,6 @@ pub struct ListLeases {
 
 /// What remained of some leases after their leader had handed over.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct LeaseTimes {
     /// The term of the new leader. The sender led in the term before.
     #[prost(uint64, tag = "1")]

@@ -11,7 +11,6 @@ const SPANS_MAX: usize = 1_000;
 
 /// Committed entries of one term. The term may have further entries on either side.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-#[non_exhaustive]
 pub struct Span {
     /// The term.
     #[prost(uint64, tag = "1")]
@@ -53,7 +52,6 @@ impl Span {
 
 /// A log entry that admits a process for a member.
 #[derive(Clone, Copy, PartialEq, Message)]
-#[non_exhaustive]
 pub struct Admission {
     /// The term of the entry.
     #[prost(uint64, tag = "1")]
@@ -83,7 +81,6 @@ impl Admission {
 
 /// See the module.
 #[derive(Clone, PartialEq, Message)]
-#[non_exhaustive]
 pub struct Lineage {
     /// The last 1,000 terms, oldest first. Term 1 stays if it has a fingerprint. A missing term proves nothing.
     #[prost(message, repeated, tag = "1")]

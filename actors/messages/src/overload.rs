@@ -9,7 +9,6 @@ macro_rules! reasons {
     ($($(#[$doc:meta])* $variant:ident = $label:literal,)*) => {
         /// A bound that a request has met.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[non_exhaustive]
         pub enum Overload {
             $($(#[$doc])* $variant,)*
         }

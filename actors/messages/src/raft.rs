@@ -53,7 +53,6 @@ pub struct ReadIndex {
 
 /// A [`ReadIndex`] for which a leader starts a round at once, even while other rounds are in flight.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct UrgentReadIndex {
     /// The request.
     pub read: ReadIndex,
@@ -131,7 +130,6 @@ pub struct Step {
 
 /// The successor of [`PeerReport`] for a transport. All events of a peer must take the same port, to keep their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PeerEvent {
     /// The first stream is established, or the peer has announced other capabilities.
     Connected,

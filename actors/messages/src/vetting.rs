@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 /// What a process with admission states about itself in each request and response.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct Claims {
     /// Its leader, if a superseded process has lately answered at that member's URL.
     #[prost(fixed64, optional, tag = "1")]
@@ -32,7 +31,6 @@ pub struct Claims {
 
 /// A process of another member, as it describes itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Process {
     /// None for etcd.
     pub incarnation: Option<Incarnation>,
@@ -50,7 +48,6 @@ pub struct Process {
 
 /// Who answered a call back at the recorded peer URLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Found {
     /// The caller.
     Caller,
@@ -64,7 +61,6 @@ pub enum Found {
 
 /// How a process was met.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Contact {
     /// It answered a new connection to its peer URL, with this judgement of this process if it gave one.
     Answered(Option<Judgement>),
@@ -81,7 +77,6 @@ pub enum Contact {
 
 /// Whether a process speaks for its member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Judgement {
     /// It does.
     Accepted,
@@ -105,7 +100,6 @@ pub enum Judgement {
 
 /// One contact with a process.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Sighting {
     /// The member that it claims to be.
     pub member: MemberId,
@@ -145,7 +139,6 @@ impl Sighting {
 /// From the transport to Raft.
 #[expect(clippy::large_enum_variant, reason = "nearly all inputs are steps")]
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum PeerInput {
     /// A message, with the member and the process that sent it. etcd has the default incarnation.
     Step(Step, MemberId, Incarnation),

@@ -76,7 +76,6 @@ impl Raft {
             }
             PeerInput::Lineage(reply) => self.input(0, context, |core| reply.send(core.lineage())),
             PeerInput::Event(member, event) => self.peer_event(member, event, context),
-            _ => {}
         }
     }
 
@@ -96,7 +95,6 @@ impl Raft {
             PeerEvent::Disconnected => core.connection(member, false),
             PeerEvent::Unreachable => core.unreachable(member),
             PeerEvent::Refused => core.connection_refused(member),
-            _ => {}
         });
     }
 

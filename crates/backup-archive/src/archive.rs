@@ -49,7 +49,6 @@ pub struct Restored {
 }
 
 /// A restored state in a file that has no name.
-#[non_exhaustive]
 pub struct Temporary {
     /// The state.
     pub restored: Restored,

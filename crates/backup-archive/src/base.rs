@@ -91,7 +91,6 @@ pub struct Prepared {
 
 /// A base snapshot that was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Written {
     /// It.
     pub base: Base,

@@ -18,7 +18,6 @@ const PENDING_MAX: usize = 1_024;
 /// What follows an entry of a timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Intent {
     /// A segment. Any member that has its entries may upload it.
     Append {

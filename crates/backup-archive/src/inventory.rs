@@ -14,7 +14,6 @@ pub(crate) const AHEAD_MS_MAX: u64 = 10_000;
 
 /// All that a listing says.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Inventory {
     /// The claims, base snapshots and log objects.
     pub catalog: Catalog,

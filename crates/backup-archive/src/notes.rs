@@ -27,7 +27,6 @@ pub struct Note {
 
 /// What a [`Note`] says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Remark {
     /// The recipients have changed.
     Keys {

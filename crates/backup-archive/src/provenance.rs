@@ -18,7 +18,6 @@ const ARCHIVES_MAX: usize = 16;
 
 /// How a member's data relates to a timeline. See the module.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Tie {
     /// It has the same log.
     Own,

@@ -18,7 +18,6 @@ const PARTS: [&str; 5] = ["intent/", "note/", "base/", "log/", "timeline."];
 
 /// What the removal of a timeline deletes, and what it leaves.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Removal {
     /// The timeline, in words.
     pub description: String,

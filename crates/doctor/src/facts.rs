@@ -20,7 +20,6 @@ pub type DetailsById = BTreeMap<u64, Details>;
 /// Observations beyond a [`Probe`]. None means unknown.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Details {
     /// Its recent calls and rejections.
     pub recent: Option<Counts>,
@@ -57,7 +56,6 @@ pub struct Details {
 
 /// What a member knows to be wrong with a peer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum PeerFault {
     /// The two have committed different entries.
     Forked,

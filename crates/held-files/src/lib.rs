@@ -47,7 +47,6 @@ struct State {
 
 /// Why an [`attempt`] has failed.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Failure<E> {
     /// What the work has returned.
     pub error: E,

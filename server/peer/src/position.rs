@@ -63,8 +63,10 @@ pub(super) fn token_digest(token: &str) -> u64 {
 
 /// What the headers say of their sender. `token` is the digest of this member's token.
 pub(super) fn process(headers: &HeaderMap, token: u64) -> Process {
-    let mut process = Process::default();
-    process.incarnation = handshake::incarnation(headers);
+    let mut process = Process {
+        incarnation: handshake::incarnation(headers),
+        ..Process::default()
+    };
     if let Some(position) = Position::of(headers) {
         (process.applied, process.joined) =
             (Some(Index(position.applied)), position.joined.map(Index));

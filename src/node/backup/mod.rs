@@ -92,8 +92,10 @@ impl Prepared {
             ..
         } = parts.config;
         info!(url = %location, encrypted = !recipients.is_empty(), "continuous backup is enabled");
-        let mut options = Options::default();
-        options.verify_interval_ms = verify_interval.map(millis);
+        let mut options = Options {
+            verify_interval_ms: verify_interval.map(millis),
+            ..Options::default()
+        };
         let stored = rusd_disk::lineage::read(&store);
         let identity = identities.pop();
         options.lineage = stored.lineage;
@@ -290,10 +292,12 @@ impl Member for LiveMember {
     }
 
     fn surroundings(&self) -> Surroundings {
-        let mut around = Surroundings::default();
-        around.memory = rusd_messages::MemoryBudget::of_process().limit;
-        around.last_index = self.log.last_index().map_or(0, |index| index.0);
-        around.committed = self.status.committed().0;
+        let mut around = Surroundings {
+            memory: rusd_messages::MemoryBudget::of_process().limit,
+            last_index: self.log.last_index().map_or(0, |index| index.0),
+            committed: self.status.committed().0,
+            ..Surroundings::default()
+        };
         let waits = [&self.status.ticked, &self.status.writing];
         around.raft_waits_since_ms = waits.into_iter().filter_map(|it| it.get()).min();
         let clocks = self.connections.clocks().into_iter();

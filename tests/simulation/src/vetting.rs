@@ -8,10 +8,12 @@ use rusd_raft::vetting::VettingConfig;
 
 /// Counts a new start in the stored incarnation.
 pub fn next_start(stored: &mut Incarnation, random: &mut Random) -> VettingConfig {
-    let mut config = VettingConfig::default();
-    config.incarnation = Incarnation {
-        number: stored.number + 1,
-        mark: Incarnation::ADMISSION_MARK | random.within(0..1 << 32),
+    let mut config = VettingConfig {
+        incarnation: Incarnation {
+            number: stored.number + 1,
+            mark: Incarnation::ADMISSION_MARK | random.within(0..1 << 32),
+        },
+        ..VettingConfig::default()
     };
     config.previous = Some(std::mem::replace(stored, config.incarnation));
     config
@@ -19,11 +21,13 @@ pub fn next_start(stored: &mut Incarnation, random: &mut Random) -> VettingConfi
 
 /// What a process states about itself in each request and response.
 pub fn describe(incarnation: Incarnation, status: &RaftStatus) -> Process {
-    let mut process = Process::default();
-    process.incarnation = Some(incarnation);
-    process.claims = status.vetted.read(|it| it.claims);
-    (process.applied, process.joined) = (Some(status.applied()), status.joined());
-    process
+    Process {
+        incarnation: Some(incarnation),
+        claims: status.vetted.read(|it| it.claims),
+        applied: Some(status.applied()),
+        joined: status.joined(),
+        ..Process::default()
+    }
 }
 
 /// Whether an open stream from a process must end.

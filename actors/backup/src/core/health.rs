@@ -4,7 +4,6 @@ use super::Core;
 
 /// See the module.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Health {
     /// The age of the newest restorable point. Without one, the time since the member's start.
     pub age_ms: u64,

@@ -81,7 +81,6 @@ pub struct Config {
 
 /// The settings that [`Config`] lacks.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct Options {
     /// The fingerprint of the recipients. 0: none.
     pub recipients: u32,

@@ -9,7 +9,6 @@ const STALL_MS: u64 = 2_000;
 
 /// What the member knows besides its [`Sample`].
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Surroundings {
     /// The last entry of its log, committed or not. 0 if that is unknown.
     pub last_index: u64,

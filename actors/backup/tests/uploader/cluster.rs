@@ -220,16 +220,17 @@ impl<'a> Cluster<'a> {
             claim_id: self.store.below(u64::MAX),
             ..self.config
         };
-        let mut options = Options::default();
-        options.lineage = node.lineage.get();
-        options.recipients = node
-            .recipients
-            .as_ref()
-            .unwrap_or(&self.recipients)
-            .fingerprint();
-        options.archive = self.archive;
-        options.has_identity = self.identity.is_some();
-        options.verify_interval_ms = self.verify_interval_ms;
+        let options = Options {
+            lineage: node.lineage.get(),
+            recipients: node
+                .recipients
+                .as_ref()
+                .unwrap_or(&self.recipients)
+                .fingerprint(),
+            archive: self.archive,
+            has_identity: self.identity.is_some(),
+            verify_interval_ms: self.verify_interval_ms,
+        };
         node.core = Core::new(config, options, node.begins_after);
         (node.hold, node.started_ms) = (node.begins_after, self.store.now_ms.get());
         for job in &mut node.jobs {
@@ -576,8 +577,10 @@ impl Member for View<'_> {
 
     fn surroundings(&self) -> Surroundings {
         let Self(cluster, node) = self;
-        let mut around = Surroundings::default();
-        around.raft_waits_since_ms = node.hangs_since_ms;
+        let mut around = Surroundings {
+            raft_waits_since_ms: node.hangs_since_ms,
+            ..Surroundings::default()
+        };
         if !node.is_cut_off {
             around.last_index = cluster.log.len() as u64;
             around.committed = around.last_index;

@@ -5,6 +5,7 @@ use crate::forks::TAKE_OVER;
 use crate::store::{EPOCH_MS, Store};
 use crate::trust::order;
 
+use rusd_backup::Config;
 use rusd_backup_archive::{Identities, Intent, Kind, Target, time};
 
 pub fn started(store: &Store, size: u64) -> Cluster<'_> {

@@ -39,8 +39,11 @@ impl LeaseTimer {
         now_ms: u64,
     ) -> Option<LeaseTimes> {
         if let Some((term, applied)) = self.leads.zip(self.leads.and_then(handed_over)) {
-            let mut times = LeaseTimes::default();
-            (times.term, times.applied) = (term.0 + 1, applied.0);
+            let mut times = LeaseTimes {
+                term: term.0 + 1,
+                applied: applied.0,
+                ..LeaseTimes::default()
+            };
             for (id, entry) in &mut self.leases {
                 entry.close();
                 times.ids.push(id.0);

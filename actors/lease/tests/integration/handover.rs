@@ -53,9 +53,13 @@ fn each_of_many_leases_keeps_its_deadline() {
             .chunks(PAGE_LEASES)
             .zip(times.remaining_ms.chunks(PAGE_LEASES))
         {
-            let mut page = LeaseTimes::default();
-            (page.term, page.applied) = (times.term, times.applied);
-            (page.ids, page.remaining_ms) = (ids.to_vec(), remaining_ms.to_vec());
+            let page = LeaseTimes {
+                term: times.term,
+                applied: times.applied,
+                ids: ids.to_vec(),
+                remaining_ms: remaining_ms.to_vec(),
+                ..LeaseTimes::default()
+            };
             new.adopt_times(page, HANDOVER_MS);
         }
     });

@@ -202,9 +202,13 @@ impl goldenscript::Runner for Runner {
                 writeln!(output, "{times:?}")?;
             }
             "times" => {
-                let mut times = LeaseTimes::default();
-                (times.term, times.applied) = (args.option("term"), args.option("applied"));
-                (times.ids, times.remaining_ms) = (vec![id().0], vec![args.number(1)]);
+                let times = LeaseTimes {
+                    term: args.option("term"),
+                    applied: args.option("applied"),
+                    ids: vec![id().0],
+                    remaining_ms: vec![args.number(1)],
+                    ..LeaseTimes::default()
+                };
                 self.timer.adopt_times(times, at_ms);
             }
             "size" => {

@@ -82,7 +82,6 @@ impl Cause {
 
 /// The state of this member at a tick.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Facts {
     /// What Raft publishes.
     pub raft: priority::Facts,
@@ -101,13 +100,13 @@ pub struct Facts {
     /// When the running write began.
     pub writing_since_ms: Option<u64>,
     /// How long Raft's thread has worked since the start.
-    pub(crate) busy_ms: u64,
+    pub busy_ms: u64,
     /// Whether its disk is short of space.
     pub is_short: bool,
     /// Whether the log takes no entries, for lack of space or files.
     pub is_paused: bool,
     /// Whether its files were deleted, moved or replaced.
-    pub(crate) lacks_files: bool,
+    pub lacks_files: bool,
     /// Whether its disk cannot keep up with the log.
     pub is_overrun: bool,
     /// Whether its write is stalled, while a quorum of the others syncs in time.
@@ -118,7 +117,6 @@ pub struct Facts {
 
 /// What to do after a tick.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Effects {
     /// For all peers that support reports.
     pub report: Option<Report>,

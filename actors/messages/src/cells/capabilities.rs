@@ -4,7 +4,6 @@ use std::fmt;
 
 /// An extension of the peer protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Capability {
     /// Timestamps in heartbeats, and promises not to vote in their responses.
     ReadLease,

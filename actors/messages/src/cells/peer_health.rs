@@ -18,7 +18,6 @@ pub type Reports = BTreeMap<MemberId, (u64, Report)>;
 
 /// See the module.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct PeerHealth {
     reports: Mutex<Reports>,
     reader: OnceLock<Waker>,

@@ -9,7 +9,6 @@ use std::sync::{Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// See the module.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct SpaceWait {
     state: Mutex<State>,
     measured: Condvar,

@@ -8,7 +8,6 @@ use std::sync::{PoisonError, RwLock};
 
 /// The decisions at one moment.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Decisions {
     /// What this process states about itself. None if its Raft core verifies no peers.
     pub claims: Option<Claims>,

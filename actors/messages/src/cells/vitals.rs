@@ -66,7 +66,6 @@ impl Syncs {
 
 /// See the module.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Vitals {
     /// The disk has no room for more data. The disk monitor writes it.
     pub short_of_space: Flag,

@@ -40,7 +40,6 @@ const fn max(a: usize, b: usize) -> usize {
 
 /// See the module. A field counts bytes, unless its name or its comment says otherwise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemoryBudget {
     /// The limit that it divides.
     pub limit: MemoryLimit,
@@ -58,7 +57,6 @@ pub struct MemoryBudget {
 
 /// A part of [`MemoryBudget`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RaftBudget {
     /// Proposals in Raft's mailbox.
     pub propose_queue: usize,
@@ -133,7 +131,6 @@ impl RaftBudget {
 
 /// A part of [`MemoryBudget`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StoreBudget {
     /// The default cache of the engines `store` and `redb`.
     pub engine_cache: usize,
@@ -177,7 +174,6 @@ impl StoreBudget {
 
 /// A part of [`MemoryBudget`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ClientBudget {
     /// Connections that are accepted whatever the memory use.
     pub connections: usize,
@@ -258,7 +254,6 @@ impl ClientBudget {
 
 /// A part of [`MemoryBudget`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct BackgroundBudget {
     /// One segment of the backup. An upload holds it up to four times.
     pub segment: usize,

@@ -28,7 +28,6 @@ impl Core {
         match command {
             LeaderCommand::Resign(term) => self.resigns_in = Some(term),
             LeaderCommand::Successors(ranked) => self.status.succession.successors.set(ranked),
-            _ => {}
         }
     }
 

@@ -27,7 +27,6 @@ use std::collections::BTreeMap;
 
 /// This process.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct VettingConfig {
     /// This start.
     pub incarnation: Incarnation,
@@ -137,11 +136,13 @@ impl Vetting {
     }
 
     fn claims(&self) -> Claims {
-        let mut claims = Claims::default();
-        claims.has_no_copy = self.config.has_no_copy;
-        claims.fingerprint = self.lineage.fingerprint();
-        (claims.held, claims.tip) = (self.lineage.held, self.lineage.spans.last().copied());
-        claims
+        Claims {
+            has_no_copy: self.config.has_no_copy,
+            fingerprint: self.lineage.fingerprint(),
+            held: self.lineage.held,
+            tip: self.lineage.spans.last().copied(),
+            ..Claims::default()
+        }
     }
 
     pub(crate) fn decisions(&self, now_ms: u64) -> Decisions {

@@ -52,8 +52,11 @@ impl Case {
             incarnations: [1, 2, 3].map(|it| (MemberId(it), start(5, 7))).into(),
             ..Published::default()
         };
-        let mut process = Process::default();
-        (process.incarnation, process.applied) = (Some(start(6, 8)), Some(Index(90)));
+        let mut process = Process {
+            incarnation: Some(start(6, 8)),
+            applied: Some(Index(90)),
+            ..Process::default()
+        };
         process.claims.get_or_insert_default().is_undisputed = true;
         let contact = called(Some(Found::Nobody));
         let seen = Sighting::new(PEER, process, contact, Index(100), state.into(), true);

@@ -25,7 +25,6 @@ const NO_OBJECT: &str = "it is not a Kubernetes object";
 
 /// A Kubernetes object without the metadata that the API server sets.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Manifest {
     /// One document, with a final line break.
     pub yaml: String,

@@ -16,7 +16,6 @@ use crate::{BackupError, Image};
 
 /// Why a WAL must not be applied to a backend. The texts say "it": the caller names the directory.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum PairError {
     /// One of them cannot be read.
     #[error(transparent)]
@@ -27,7 +26,6 @@ pub enum PairError {
 }
 
 /// A WAL and a backend of one cluster.
-#[non_exhaustive]
 pub struct Pair {
     /// The member that wrote the WAL.
     pub member: MemberId,

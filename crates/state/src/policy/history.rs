@@ -62,7 +62,6 @@ pub struct Space {
 
 /// What the puts of a request write under one quota. A transaction counts with its larger branch.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Write {
     /// The position in [`Policies::quotas`].
     pub quota: usize,

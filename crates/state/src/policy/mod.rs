@@ -39,7 +39,6 @@ pub const COUNT_MAX: usize = 1_000;
 
 /// A client's request, as the policies see it.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Request<'a> {
     /// A range, also as a stream.
     Range(&'a pb::RangeRequest),

@@ -13,7 +13,6 @@ const ADOPTION_LEVEL: u64 = 3;
 
 /// Each level includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Support {
     /// etcd, and rusd through release d290ad7.
     Nothing = 0,

@@ -218,10 +218,14 @@ impl Member {
     }
 
     fn monitor(&mut self, now_ms: u64, is_leaving: bool, world: &mut World) {
-        let mut facts = Facts::default();
-        (facts.raft, facts.has_joined) = (self.raft_facts(now_ms), true);
-        facts.voters = (0..world.plan.size()).map(id).collect();
-        (facts.reporting, facts.is_leaving) = (self.peers.clone(), is_leaving);
+        let facts = Facts {
+            raft: self.raft_facts(now_ms),
+            has_joined: true,
+            voters: (0..world.plan.size()).map(id).collect(),
+            reporting: self.peers.clone(),
+            is_leaving,
+            ..Facts::default()
+        };
         let (effects, due_ms) = self.health.tick(now_ms, facts, &self.status);
         self.health_due_ms = due_ms;
         let successors = self.health.core.successors();

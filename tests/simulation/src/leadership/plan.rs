@@ -4,7 +4,6 @@ use crate::random::Random;
 
 /// An injected bug. Each changes the inputs or the effects of a core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Bug {
     /// A leader hands over to a much faster disk, wherever that is.
     MovesToFastestDisk,

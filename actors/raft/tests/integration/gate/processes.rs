@@ -10,8 +10,10 @@ fn a_relayed_proposal_of_an_admitted_member_is_dropped() {
     disk.lock().lineage.admissions = vec![Admission::new(1, 3, 0xa3, admitted)];
     let mut leader = Node::on(disk, Index(0), 1);
     leader.lead(&[0xa2]);
-    let mut process = Process::default();
-    process.incarnation = Some(admitted);
+    let process = Process {
+        incarnation: Some(admitted),
+        ..Process::default()
+    };
     let (member, contact) = (MemberId(0xa3), Contact::Answered(None));
     let seen = Sighting::new(member, process, contact, Index(4), Arc::default(), true);
     assert_eq!(leader.core.judge(&seen), Judgement::Accepted);
