@@ -33,4 +33,4 @@ mod wire;
 
 pub use reply::Reply;
 pub use service::Proxy;
-pub use settings::{Dial, Io, LockNames, Pings, Registration, Settings};
+pub use settings::{Dial, Io, Pings, Registration, Settings};

@@ -8,7 +8,7 @@ use crate::ordering::ReadOrder;
 use crate::reply::{self, Reply, Source};
 use crate::watch::Watches;
 use crate::wire::{self, Requests};
-use crate::{Dial, LockNames, Settings};
+use crate::{Dial, Settings};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, Response};
@@ -51,22 +51,12 @@ pub struct Proxy {
 impl Proxy {
     /// Starts a proxy on the current runtime. It connects when it is first called.
     pub fn start(settings: Settings, dial_grpc: Dial, dial_http: Dial) -> Arc<Self> {
-        Self::start_with(settings, LockNames::Prefixed, dial_grpc, dial_http)
-    }
-
-    /// As [`start`](Self::start), with a choice of what a namespace does to locks.
-    pub fn start_with(
-        settings: Settings,
-        locks: LockNames,
-        dial_grpc: Dial,
-        dial_http: Dial,
-    ) -> Arc<Self> {
         crate::metrics::init();
         let cluster = Arc::new(Cluster::new(&settings, dial_grpc));
         let namespace = settings
             .namespace
             .as_deref()
-            .map(|prefix| Namespace::new(prefix, locks == LockNames::Bare));
+            .map(|prefix| Namespace::new(prefix, !settings.prefixes_locks));
         let memory = MemoryLimit::of_process();
         let request_bytes = memory
             .scale_usize(REQUEST_BYTES_MAX)

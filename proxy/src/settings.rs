@@ -25,6 +25,8 @@ pub struct Settings {
     pub pings: Option<Pings>,
     /// The prefix of all keys.
     pub namespace: Option<String>,
+    /// Whether the names of locks and elections get that prefix. With etcd's proxy they do not.
+    pub prefixes_locks: bool,
     /// The proxy's name in member lists.
     pub name: String,
     /// The proxy's URL in member lists. With None, clients get the cluster's list.
@@ -39,15 +41,6 @@ pub struct Settings {
     pub orders_reads: bool,
     /// Whether each call is logged.
     pub logs_calls: bool,
-}
-
-/// The names of locks and elections in a namespace.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LockNames {
-    /// They get the prefix.
-    Prefixed,
-    /// They stay as they are, as with etcd's proxy.
-    Bare,
 }
 
 /// HTTP/2 pings to members.

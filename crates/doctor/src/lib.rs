@@ -14,7 +14,7 @@ pub mod report;
 pub mod tools;
 pub mod units;
 
-pub use checks::{diagnose, diagnose_with};
+pub use checks::diagnose;
 
 /// An error says, for a person, why something could not be observed.
 pub type Result<T> = std::result::Result<T, String>;

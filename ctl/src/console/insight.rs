@@ -142,7 +142,7 @@ impl Insight {
             let made = (Instant::now(), Rc::new(Handshakes::of(&cluster)));
             self.handshakes.replace(Some(made));
         }
-        let response = DoctorResponse::from(rusd_doctor::diagnose_with(&cluster, &details));
+        let response = DoctorResponse::from(rusd_doctor::diagnose(&cluster, &details));
         Ok(response.encode_to_vec().into())
     }
 }

@@ -32,7 +32,7 @@ pub fn run(settings: &Settings, skip_hash: bool) -> Result<(Report, Cluster)> {
     // A DNS lookup that has timed out may still occupy a thread.
     runtime.shutdown_background();
     add_local_traces(&cluster, &mut details);
-    Ok((rusd_doctor::diagnose_with(&cluster, &details), cluster))
+    Ok((rusd_doctor::diagnose(&cluster, &details), cluster))
 }
 
 /// etcd does not report on its directory. Before a migration, this command usually runs on a member's host.

@@ -14,7 +14,7 @@ use rusd_net::listen::handshakes::Handshakes;
 use rusd_net::listen::keepalive::KeepAlivePolicy;
 use rusd_net::listen::{self, ConnectionService, Placement, ServeOptions};
 use rusd_process::ServiceState;
-use rusd_proxy::{LockNames, Pings, Proxy, Registration, Reply, Settings};
+use rusd_proxy::{Pings, Proxy, Registration, Reply, Settings};
 use rusd_rpc::http::{Body, metrics, pprof, refuse_rebound_page};
 use rusd_settings::Scheme;
 use std::convert::Infallible;
@@ -59,7 +59,7 @@ pub(super) async fn serve(
     let (address, endpoints) = (listener.describe(), settings.endpoints.join(","));
     tracing::info!(address, endpoints, "started gRPC proxy");
     rusd_process::metrics::init_process();
-    let proxy = Proxy::start_with(settings, lock_names(flags), dial_grpc, dial_http);
+    let proxy = Proxy::start(settings, dial_grpc, dial_http);
     let app = |has_grpc| {
         let advertised = advertised_host(flags);
         let (proxy, has_pprof) = (proxy.clone(), has_grpc && flags.is_on("enable-pprof"));
@@ -102,13 +102,6 @@ fn advertised_host(flags: &Flags) -> Option<Arc<str>> {
     url.host().map(Arc::from)
 }
 
-fn lock_names(flags: &Flags) -> LockNames {
-    match flags.is_on("namespace-locks") {
-        true => LockNames::Prefixed,
-        false => LockNames::Bare,
-    }
-}
-
 /// All but the endpoints.
 fn settings(flags: &Flags) -> Result<Settings, &'static str> {
     if flags.text("experimental-leasing-prefix").is_some() {
@@ -140,6 +133,7 @@ fn settings(flags: &Flags) -> Result<Settings, &'static str> {
     };
     Ok(Settings {
         endpoints: Vec::new(),
+        prefixes_locks: flags.is_on("namespace-locks"),
         auto_sync: flags.time("endpoints-auto-sync-interval"),
         pings: flags.time("dial-keepalive-time").map(|interval| Pings {
             interval,

@@ -134,13 +134,8 @@ const CHECKS: [(&str, Check); 25] = [
     }),
 ];
 
-/// As [`diagnose_with`], without details.
-pub fn diagnose(cluster: &Cluster) -> Report {
-    diagnose_with(cluster, &DetailsById::new())
-}
-
 /// Runs every check.
-pub fn diagnose_with(cluster: &Cluster, details: &DetailsById) -> Report {
+pub fn diagnose(cluster: &Cluster, details: &DetailsById) -> Report {
     let cluster = &Observed { cluster, details };
     let is_reachable = cluster.reachable().next().is_some();
     let mut findings = Vec::new();

@@ -45,7 +45,7 @@ fn details(cluster: &Cluster) -> DetailsById {
 }
 
 fn diagnose(cluster: &Cluster) -> Report {
-    super::diagnose_with(cluster, &details(cluster))
+    super::diagnose(cluster, &details(cluster))
 }
 
 fn healthy(size: u64) -> Cluster {
@@ -227,7 +227,7 @@ fn a_fork_that_one_member_reports_blocks_and_a_copy_warns() {
             .unwrap()
             .peer_faults
             .push(("m1".into(), fault));
-        let findings = super::diagnose_with(&cluster, &details).findings;
+        let findings = super::diagnose(&cluster, &details).findings;
         assert!(
             findings
                 .iter()
@@ -441,9 +441,7 @@ fn a_full_quota_is_named_unless_it_is_a_dry_run() {
     let cluster = healthy(1);
     let mut details = details(&cluster);
     details.get_mut(&1).unwrap().quotas = Some(QuotaUse::fullest(quotas));
-    let findings = super::diagnose_with(&cluster, &details)
-        .findings
-        .into_iter();
+    let findings = super::diagnose(&cluster, &details).findings.into_iter();
     let found = findings
         .filter(|it| it.check == "prefix-quotas")
         .map(|it| it.message);

@@ -48,7 +48,7 @@ fn a_failed_dial_counts_while_the_streams_hold() {
             .values_mut()
             .for_each(|it| it.knows_admission = admits);
         details.get_mut(&2).unwrap().undialable = vec![3];
-        let report = crate::diagnose_with(&cluster, &details);
+        let report = crate::diagnose(&cluster, &details);
         assert_eq!(level_of(&report, "m2 cannot dial m3"), Some(level));
         assert!(report.members[1].can_restart);
         assert_eq!(report.members[2].can_restart, admits);
@@ -64,7 +64,7 @@ fn a_restart_may_leave_a_quorum_with_a_one_sided_link_but_not_with_none() {
         .for_each(|it| it.knows_admission = true);
     for (from, to, can_restart) in [(1, 3, true), (3, 1, false)] {
         replace_link(&mut cluster, from, to, "");
-        let report = crate::diagnose_with(&cluster, &details);
+        let report = crate::diagnose(&cluster, &details);
         assert_eq!(report.members[1].can_restart, can_restart);
     }
 }
@@ -85,7 +85,7 @@ fn the_member_with_the_odd_token_is_named_even_if_it_leads() {
         details.membership = Some(Default::default());
         details.other_tokens = others;
     }
-    let report = crate::diagnose_with(&cluster, &details);
+    let report = crate::diagnose(&cluster, &details);
     assert_eq!(
         level_of(&report, "token of m1 differs from that of m2"),
         Some(Warning)
@@ -96,12 +96,7 @@ fn the_member_with_the_odd_token_is_named_even_if_it_leads() {
 fn a_name_that_any_member_accepts_unsigned_is_a_warning() {
     let cluster = healthy(3);
     let mut details = details(&cluster);
-    let level = |details: &_| {
-        level_of(
-            &crate::diagnose_with(&cluster, details),
-            "in the name of m3.",
-        )
-    };
+    let level = |details: &_| level_of(&crate::diagnose(&cluster, details), "in the name of m3.");
     assert_eq!(level(&details), None);
     details.get_mut(&2).unwrap().open_names = vec![3];
     assert_eq!(level(&details), Some(Warning));

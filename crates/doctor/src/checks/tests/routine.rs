@@ -26,7 +26,7 @@ fn a_node_that_can_end_the_quorum_is_named() {
         for (details, node) in details.values_mut().zip(nodes.chars()) {
             details.node = Some(node.into());
         }
-        let report = crate::diagnose_with(&cluster, &details);
+        let report = crate::diagnose(&cluster, &details);
         assert_eq!(messages(&report, Warning), warning);
         assert_eq!(
             messages(&report, Level::Ok).contains("can fail"),

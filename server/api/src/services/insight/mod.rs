@@ -131,7 +131,7 @@ impl Api {
                 false => self.insight.diagnoses.acquire().await,
             };
             let (cluster, details) = peers.cluster(self, request.compare_data).await;
-            Ok(rusd_doctor::diagnose_with(&cluster, &details).into())
+            Ok(rusd_doctor::diagnose(&cluster, &details).into())
         })
         .await
     }
