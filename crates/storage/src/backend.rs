@@ -4,15 +4,18 @@
 //! over the logical trees, scans, a copy of everything in one stream, and defragmentation. It is an [`Engine`] itself,
 //! so [`MvccStore::new`](crate::MvccStore::new) sits on top of it.
 
+mod flusher;
+
 use std::io::{Read, Write};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
+use self::flusher::Flusher;
 use crate::engine::{
     Capabilities, Direction, Engine, EngineDir, EngineError, EngineKind, EngineOptions,
     EngineStats, Tally, Tree, Visit, WriteBatch,
@@ -62,7 +65,7 @@ impl Default for BackendConfig {
     }
 }
 
-/// A key-value store of logical trees in a directory. Clones share it.
+/// A key-value store of logical trees in a directory. Clones share it, and dropping the last one flushes.
 ///
 /// ```
 /// use rusd_storage::backend::{Backend, BackendConfig};
@@ -89,17 +92,39 @@ impl Default for BackendConfig {
 #[derive(Clone)]
 pub struct Backend {
     inner: Arc<Inner>,
+    /// None if each write flushes.
+    flusher: Option<Arc<Flusher>>,
 }
 
 struct Inner {
     dir: EngineDir,
     data_dir: PathBuf,
-    flush_interval: Duration,
     /// Held to read by everybody, to write while another engine takes the place of this one.
     gate: RwLock<()>,
     /// Held by whoever writes, or wants nobody to write.
     writing: Mutex<()>,
-    last_flush: Mutex<Instant>,
+    /// Why a flush failed. The kernel may have dropped the pages, so a later success would prove nothing.
+    flush_failure: OnceLock<String>,
+}
+
+impl Inner {
+    fn persist(&self) -> Result<(), EngineError> {
+        self.check_flushes()?;
+        let _gate = self.gate.read_recursive();
+        self.dir.engine().persist().inspect_err(|error| {
+            if !matches!(error, EngineError::Closed { .. }) {
+                tracing::error!(%error, "cannot flush the embedded store");
+                self.flush_failure.get_or_init(|| error.to_string());
+            }
+        })
+    }
+
+    fn check_flushes(&self) -> Result<(), EngineError> {
+        self.flush_failure.get().map_or(Ok(()), |failure| {
+            let reason = format!("a flush failed, so open the directory again: {failure}");
+            Err(EngineError::fatal("backend", &self.data_dir, reason))
+        })
+    }
 }
 
 impl Backend {
@@ -107,20 +132,26 @@ impl Backend {
     pub fn new(config: BackendConfig) -> StorageResult<Self> {
         let options = EngineOptions {
             kind: config.engine,
-            cache_bytes: config.cache_size_mb << 20,
+            cache_bytes: config.cache_size_mb.saturating_mul(1 << 20),
         };
         let dir = EngineDir::open(&config.data_dir, &options)?;
-        let inner = Inner {
+        let inner = Arc::new(Inner {
             dir,
             data_dir: config.data_dir,
-            flush_interval: Duration::from_millis(config.flush_interval_ms),
             gate: RwLock::new(()),
             writing: Mutex::new(()),
-            last_flush: Mutex::new(Instant::now()),
-        };
-        Ok(Self {
-            inner: Arc::new(inner),
-        })
+            flush_failure: OnceLock::new(),
+        });
+        let (interval, flushed) = (
+            Duration::from_millis(config.flush_interval_ms),
+            inner.clone(),
+        );
+        // The next write or flush returns the error.
+        let start = || Flusher::start(interval, move || drop(flushed.persist())).map(Arc::new);
+        let flusher = (!interval.is_zero()).then(start).transpose();
+        let failed = |error| EngineError::io("backend", &inner.data_dir, "start a thread", &error);
+        let flusher = flusher.map_err(failed)?;
+        Ok(Self { inner, flusher })
     }
 
     /// Creates a data directory from what [`snapshot`](Self::snapshot) wrote. A directory that already holds records
@@ -138,15 +169,23 @@ impl Backend {
                 backend.inner.data_dir.display()
             )));
         }
-        let engine = backend.inner.dir.engine();
+        backend.replace(from)?;
+        Ok(backend)
+    }
+
+    /// Durably replaces all records with those of a [`snapshot`](Self::snapshot). A damaged snapshot changes nothing.
+    /// A store on this backend must then [`reopen`](crate::MvccStore::reopen).
+    pub fn replace(&self, from: &mut dyn Read) -> StorageResult<()> {
+        let path = &self.inner.data_dir;
         let mut reader = SnapshotReader {
             from,
-            path: &backend.inner.data_dir,
+            path,
             crc: 0,
+            last_key: Vec::new(),
         };
         reader.header()?;
         let mut more = true;
-        while more {
+        self.rewrite(|| {
             let (mut page, mut bytes) = (Vec::new(), 0);
             while more && bytes < PAGE_BYTES {
                 let record = reader.record()?;
@@ -156,10 +195,29 @@ impl Backend {
                     .map_or(0, |(key, value)| key.len() + value.len());
                 page.extend(record);
             }
-            engine.bulk_load(&mut page.into_iter())?;
+            Ok(page)
+        })
+    }
+
+    /// Fills a new engine with pages of records until a page is empty, and switches to it.
+    fn rewrite(
+        &self,
+        mut next_page: impl FnMut() -> StorageResult<Vec<(Bytes, Bytes)>>,
+    ) -> StorageResult<()> {
+        let _nobody_writes = self.inner.writing.lock();
+        let rewrite = self.inner.dir.begin_rewrite()?;
+        let mut fill = || loop {
+            match next_page()? {
+                page if page.is_empty() => return StorageResult::Ok(()),
+                page => rewrite.engine().bulk_load(&mut page.into_iter())?,
+            }
+        };
+        if let Err(error) = fill() {
+            let _removed_at_the_next_open = rewrite.abandon();
+            return Err(error);
         }
-        backend.flush()?;
-        Ok(backend)
+        let _nobody_reads = self.inner.gate.write();
+        Ok(self.inner.dir.switch(rewrite)?.destroy()?)
     }
 
     /// Applies a batch: all of it or nothing, over all trees.
@@ -219,19 +277,14 @@ impl Backend {
 
     /// Rewrites the data into a fresh engine, which takes only the space it needs. Reads go on meanwhile, writes wait.
     pub fn defragment(&self) -> StorageResult<()> {
-        let _nobody_writes = self.inner.writing.lock();
-        let dir = &self.inner.dir;
-        let (live, rewrite) = (dir.engine(), dir.begin_rewrite()?);
         let mut cursor = Vec::new();
-        loop {
-            let page = next_page(live.as_ref(), &cursor)?;
-            let Some((last, _)) = page.last() else { break };
-            cursor = [last, &b"\0"[..]].concat();
-            rewrite.engine().bulk_load(&mut page.into_iter())?;
-        }
-        let _nobody_reads = self.inner.gate.write();
-        drop(live);
-        Ok(dir.switch(rewrite)?.destroy()?)
+        self.rewrite(|| {
+            let page = next_page(self, &cursor)?;
+            if let Some((last, _)) = page.last() {
+                cursor = [last, &b"\0"[..]].concat();
+            }
+            Ok(page)
+        })
     }
 
     /// Defragments if more than half of the disk space is not data. Says whether it did.
@@ -296,6 +349,7 @@ struct SnapshotReader<'a> {
     from: &'a mut dyn Read,
     path: &'a Path,
     crc: u32,
+    last_key: Vec<u8>,
 }
 
 impl SnapshotReader<'_> {
@@ -346,6 +400,13 @@ impl SnapshotReader<'_> {
         }
         let key = self.bytes(key_bytes)?;
         let value = self.bytes(value_bytes)?;
+        // The checksum comes last, and an engine takes only ascending keys of its trees.
+        if key <= self.last_key || key[0] == 0xff {
+            return Err(StorageError::Damaged(
+                "the snapshot has a key out of order".into(),
+            ));
+        }
+        self.last_key.clone_from(&key);
         Ok(Some((key.into(), value.into())))
     }
 }
@@ -382,21 +443,20 @@ impl Engine for Backend {
     }
 
     fn write(&self, batch: &WriteBatch) -> Result<(), EngineError> {
+        self.inner.check_flushes()?;
         {
             let _writer = self.inner.writing.lock();
             self.inner.dir.engine().write(batch)?;
         }
-        if self.inner.last_flush.lock().elapsed() >= self.inner.flush_interval {
-            self.persist()?;
+        match &self.flusher {
+            Some(flusher) => flusher.wrote(),
+            None => self.persist()?,
         }
         Ok(())
     }
 
     fn persist(&self) -> Result<(), EngineError> {
-        let _gate = self.inner.gate.read_recursive();
-        self.inner.dir.engine().persist()?;
-        *self.inner.last_flush.lock() = Instant::now();
-        Ok(())
+        self.inner.persist()
     }
 
     fn bulk_load(
@@ -418,7 +478,8 @@ impl Engine for Backend {
 
     fn close(&self) -> Result<(), EngineError> {
         let _gate = self.inner.gate.read_recursive();
-        self.inner.dir.engine().close()
+        self.inner.dir.engine().close()?;
+        self.inner.check_flushes()
     }
 }
 

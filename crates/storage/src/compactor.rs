@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use rusd_proto::ids::Revision;
 
 use crate::error::StorageResult;
@@ -101,9 +101,14 @@ impl Compactor {
 
     /// Compacts to `revision` and removes everything that supersedes, some records at a time.
     pub fn compact_to(&self, revision: impl Into<Revision>) -> StorageResult<()> {
-        self.store.lock().compact(revision)?;
+        let mut store = self.store.lock();
+        store.check_commits()?;
+        store.compact(revision)?;
+        // Readers must see the compacted revision before a step removes anything.
+        store.commit()?;
         loop {
-            let mut store = self.store.lock();
+            MutexGuard::bump(&mut store);
+            store.check_commits()?;
             let step = store.compact_step(STEP_RECORDS)?;
             store.commit()?;
             if step.finished || step.blocked {
@@ -114,6 +119,10 @@ impl Compactor {
 
     /// Notes the revision of now and returns that of one retention ago.
     fn sample(&mut self, now_ms: u64, revision: Revision) -> Option<Revision> {
+        // The store was restored from a snapshot.
+        if self.samples.back().is_some_and(|it| it.1 > revision) {
+            self.samples.clear();
+        }
         let apart_ms = (self.retention / SAMPLES).max(1);
         if self
             .samples

@@ -92,6 +92,11 @@ pub struct Revision {
 }
 
 impl Revision {
+    /// The change at position `sub` of the transaction `main`.
+    pub const fn new(main: i64, sub: i64) -> Self {
+        Self { main, sub }
+    }
+
     /// As [`RecordRevision::wire_key`].
     pub fn wire_key(self, tombstone: bool) -> ([u8; 18], usize) {
         RecordRevision::from(self).wire_key(tombstone)

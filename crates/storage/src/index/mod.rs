@@ -320,6 +320,30 @@ impl KeyIndex {
         removed
     }
 
+    /// Removes all revisions that nobody can read once the store is compacted at `limit`.
+    pub fn compact_fully(&mut self, limit: Revision) {
+        while self.garbage_since() <= limit.min(NEVER.previous()) {
+            self.compact(limit.min(NEVER.previous()), 4096);
+        }
+    }
+
+    /// The newest revision of a key, and whether it is a put.
+    pub fn newest(&self, key: &[u8]) -> Option<(RecordRevision, bool)> {
+        let slot = self.view.tree.get(key)?;
+        Some((slot.revision(), slot.is_alive()))
+    }
+
+    /// The number of retained puts and tombstones of a key.
+    pub fn count_revisions(&self, key: &[u8]) -> usize {
+        let count = |slot: &Slot| 1 + self.view.shared.older_revisions.count(slot.older);
+        self.view.tree.get(key).map_or(0, count)
+    }
+
+    /// Visits each key that has a revision, alive or not, in key order.
+    pub fn for_each_key(&self, mut visit: impl FnMut(&[u8])) {
+        self.view.tree.for_each(&mut |key, _, _, _| visit(key));
+    }
+
     /// A compaction below this revision finds nothing to remove.
     pub fn garbage_since(&self) -> Revision {
         self.view.tree.summary().garbage_since

@@ -269,6 +269,15 @@ impl OlderRevisions {
         }
     }
 
+    /// The number of older revisions of a key.
+    pub(super) fn count(&self, id: Older) -> usize {
+        if id.is_none() {
+            return 0;
+        }
+        let (shard, cell) = place(id);
+        self.shards[shard].read().cells[cell].as_slice().len()
+    }
+
     /// The newest revision not above `at`.
     pub(super) fn find(&self, id: Older, at: Revision) -> Option<OlderRevision> {
         if id.is_none() {

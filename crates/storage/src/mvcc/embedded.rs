@@ -11,8 +11,9 @@ use bytes::Bytes;
 use rusd_proto::ids::{LeaseId, Revision};
 use rusd_proto::mvccpb::KeyValue;
 
-use super::{Change, LogPosition, MvccOptions, MvccStore, ReadAt};
+use super::{Change, LogPosition, MvccOptions, MvccStore, ReadAt, ReadView};
 use crate::backend::Backend;
+use crate::engine::EngineError;
 use crate::error::StorageResult;
 use crate::key_range::KeyRange;
 use crate::record::Record;
@@ -240,6 +241,7 @@ impl MvccStore {
         value: &[u8],
         lease: impl Into<LeaseId>,
     ) -> StorageResult<(RecordRevision, KeyValue)> {
+        self.check_commits()?;
         let mut txn = self.begin();
         let change = txn.put(key, value, lease).clone();
         txn.end();
@@ -255,6 +257,7 @@ impl MvccStore {
 
     /// Deletes the keys in `[start, end)`, by etcd's rules for the end of a range. Returns how many there were.
     pub fn delete_range(&mut self, start: &[u8], end: &[u8]) -> StorageResult<usize> {
+        self.check_commits()?;
         let mut txn = self.begin();
         let deleted = txn.delete(&wire_range(start, end))?.len();
         txn.end();
@@ -283,6 +286,7 @@ impl MvccStore {
         success: &[TxnOp],
         failure: &[TxnOp],
     ) -> StorageResult<TxnResult> {
+        self.check_commits()?;
         let mut succeeded = true;
         for compare in compares {
             succeeded &= compare.holds(self)?;
@@ -327,23 +331,72 @@ impl MvccStore {
         }
     }
 
-    /// Seals, publishes and writes what was done since the last time. The calls above do it themselves; after
+    /// Seals, writes and publishes what was done since the last time. The calls above do it themselves; after
     /// [`compact`](Self::compact) and [`compact_step`](Self::compact_step) it is up to the caller.
     pub fn commit(&mut self) -> StorageResult<()> {
+        self.check_commits()?;
         let applied = LogPosition {
             index: self.applied().index + 1,
             ..self.applied()
         };
         self.seal(applied);
-        self.publish();
         if let Some(sealed) = self.take_sealed() {
             self.engine().write(&sealed.batch)?;
             self.wrote(sealed.seq);
         }
+        self.publish();
         Ok(())
+    }
+
+    /// Refuses to continue after a failed commit. The next one would leave a gap in the stored revisions.
+    pub(crate) fn check_commits(&self) -> StorageResult<()> {
+        if self.taken.is_empty() {
+            return Ok(());
+        }
+        let reason = "an earlier write failed, so open the directory again";
+        Err(EngineError::fatal(self.engine().name(), "the store".as_ref(), reason).into())
+    }
+}
+
+impl ReadView {
+    /// As [`MvccStore::range`].
+    pub fn range(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        at: At,
+        limit: usize,
+        count_only: bool,
+    ) -> StorageResult<RangeResult> {
+        read_range(self, &wire_range(start, end), at, limit, count_only)
     }
 }
 
 fn wire_range(start: &[u8], end: &[u8]) -> KeyRange {
     KeyRange::from_wire(Bytes::copy_from_slice(start), Bytes::copy_from_slice(end))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::engine::{Faults, Memory};
+
+    #[test]
+    fn a_failed_write_is_not_published_and_leaves_no_gap() {
+        let engine = Arc::new(Memory::new());
+        let mut store = MvccStore::open(engine.clone(), MvccOptions::default()).unwrap();
+        store.put(b"k", b"1", 0).unwrap();
+        engine.set_faults(Faults {
+            fail_write: Some(0),
+            ..Faults::default()
+        });
+        store.put(b"k", b"2", 0).unwrap_err();
+        assert_eq!(store.views().load().revision(), 2);
+        engine.set_faults(Faults::default());
+        let refused = store.put(b"k", b"3", 0).unwrap_err().to_string();
+        assert!(refused.contains("open the directory again"), "{refused}");
+        let reopened = MvccStore::open(engine, MvccOptions::default()).unwrap();
+        assert_eq!(reopened.current_revision(), 2);
+    }
 }

@@ -20,6 +20,17 @@ use crate::error::{StorageError, StorageResult};
 /// The layout this code reads and writes.
 pub(super) const FORMAT: u32 = 1;
 
+/// The keys that the store and the engine use in the tree `meta`. An embedding program has all other keys there.
+pub const META_KEYS: [&[u8]; 7] = [
+    b"format",
+    b"applied",
+    b"compact_scheduled",
+    b"compact_finished",
+    b"installed",
+    b"unfinished",
+    b"tally",
+];
+
 /// The notes as read at open.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Meta {

@@ -72,7 +72,7 @@ pub use history::HistoryPage;
 pub use indexed::LeasedKeys;
 pub use kept_hashes::HashKv;
 pub use memory::{IndexBuild, IndexMemory, IndexRoom};
-pub use meta::stored_position;
+pub use meta::{META_KEYS, stored_position};
 pub use opened::check_entry;
 pub use pins::ReadGuard;
 pub use read::{Estimate, ReadAt};
