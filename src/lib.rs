@@ -10,5 +10,4 @@
 pub mod node;
 pub mod operations;
 pub mod server;
-
-pub use rusd_storage as storage;
+pub mod storage;

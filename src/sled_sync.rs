@@ -16,7 +16,7 @@ use std::os::fd::FromRawFd;
 pub extern "C" fn sync_file_range(fd: c_int, _offset: i64, _len: i64, _flags: c_uint) -> c_int {
     // SAFETY: the caller keeps the descriptor open, and it is not closed here since the file is never dropped.
     let file = ManuallyDrop::new(unsafe { File::from_raw_fd(fd) });
-    match rusd::storage::engine::sync_log(&file) {
+    match rusd_storage::engine::sync_log(&file) {
         Ok(()) => 0,
         // The system has set errno, and nothing has run since that changes it.
         Err(_) => -1,

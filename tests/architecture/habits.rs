@@ -70,6 +70,7 @@ const TIMERS: &[(&str, usize, &str)] = &[
     ("src/node/membership/mod.rs", 1, "the clock of the membership actor, which runs before the node"),
     ("src/node/membership/volumes.rs", 1, "polls the directories for a volume that is mounted late"),
     ("src/node/start_gate.rs", 2, "the clock of the start gate, and the time for which a copy listens"),
+    ("src/storage/compaction.rs", 1, "the clock of an embedded store's compactor, which has no cluster"),
     ("server/peer/src/diagnosis.rs", 1, "separates two scrapes of an etcd member for one diagnosis"),
     ("server/peer/src/join.rs", 1, "retries a peer whose name does not resolve, before the member exists"),
     ("server/peer/src/neighbours.rs", 1, "retries a request before the member exists"),

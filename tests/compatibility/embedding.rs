@@ -1,69 +1,119 @@
-//! A program that embeds the store imports only `rusd::storage`, and passes plain integers.
+//! The examples of `docs/reference/embedding.md`, line for line.
 
-use rusd::storage::{
-    Backend, BackendConfig, BackendError, BackendResult, CompactionMode, Compactor, Event,
-    KeyIndex, KeyValue, Mutex, MvccStore, RangeResult, Revision, StorageError, StorageResult,
-};
-use std::path::Path;
+use rusd::storage::{Backend, BackendConfig, MvccStore};
 use std::sync::Arc;
 
-fn backend(data_dir: &Path) -> BackendResult<Backend> {
-    Backend::new(BackendConfig {
-        data_dir: data_dir.to_owned(),
+type Outcome = Result<(), Box<dyn std::error::Error>>;
+
+fn backend(dir: &tempfile::TempDir) -> Arc<Backend> {
+    let config = BackendConfig {
+        data_dir: dir.path().to_owned(),
         ..BackendConfig::default()
-    })
+    };
+    Backend::new(config).unwrap()
 }
 
 #[test]
-fn the_store_takes_plain_integers() -> StorageResult<()> {
-    let directory = tempfile::tempdir().unwrap();
-    let backend = backend(directory.path())?;
-    let mut store = MvccStore::new(backend.clone())?;
-    let (first, _) = store.put(b"k", b"v", 0)?;
-    let (second, stored): (_, KeyValue) = store.put(b"k", b"w", 7)?;
-    assert_eq!(first, Revision { main: 2, sub: 0 });
-    assert_eq!(stored.mod_revision, second.main);
-    assert_eq!(stored.lease, 7);
-
-    let newest: RangeResult = store.range(b"a", b"z", 0, 10, false)?;
-    assert_eq!(newest.kvs, [stored]);
-    assert_eq!(store.range(b"a", b"z", 2, 10, false)?.kvs[0].value, "v");
-    let before = store.current_revision() - 1;
-    assert_eq!(store.range(b"a", b"z", before, 10, false)?.kvs[0].lease, 0);
-    let future = store.range(b"a", b"z", 4, 10, false);
-    assert!(matches!(future, Err(StorageError::FutureRevision)));
-
-    let events: Vec<Event> = store.watch_events(3)?.into_values().flatten().collect();
-    assert_eq!(events.len(), 1);
-    assert_eq!(events[0].previous, Some(first));
-    drop(store);
-    backend.close()
+fn each_example_of_the_page_is_in_this_file() {
+    let page = include_str!("../../docs/reference/embedding.md");
+    let here = include_str!("embedding.rs").replace("\n    ", "\n");
+    let blocks = page.split("```rust\n").skip(1);
+    let examples = Vec::from_iter(blocks.map(|it| it.split("```").next().unwrap()));
+    assert_eq!(examples.len(), 5);
+    for example in examples {
+        assert!(here.contains(example), "no test runs:\n{example}");
+    }
 }
 
 #[test]
-fn the_compactor_takes_plain_integers() -> StorageResult<()> {
-    let directory = tempfile::tempdir().unwrap();
-    let store = Arc::new(Mutex::new(MvccStore::new(backend(directory.path())?)?));
-    store.lock().put(b"k", b"v", 0)?;
-    store.lock().put(b"k", b"w", 0)?;
-    Compactor::new(store.clone(), CompactionMode::Revision(0), 10).compact_to(3)?;
-    let compacted = store.lock().range(b"k", b"", 2, 0, false);
-    assert!(matches!(compacted, Err(StorageError::Compacted)));
+fn keys_have_history() -> Outcome {
+    let dir = tempfile::tempdir()?;
+    let data_dir = dir.path().join("data");
+    use rusd::storage::{Backend, BackendConfig, MvccStore};
+
+    let backend = Backend::new(BackendConfig {
+        data_dir,
+        ..BackendConfig::default()
+    })?;
+    let store = MvccStore::new(backend.clone())?;
+    let (first, _) = store.put(b"color", b"blue", 0)?;
+    store.put(b"color", b"red", 0)?;
+
+    let newest = store.range(b"a", b"z", 0, 10, false)?;
+    assert_eq!(newest.kvs[0].value, b"red");
+    let older = store.range(b"color", b"", first, 0, false)?;
+    assert_eq!(older.kvs[0].value, b"blue");
+
+    store.delete_range(b"color", b"")?;
+    let events = store.watch_events(first)?;
+    assert_eq!(events[2].event_type, "DELETE");
+    backend.close()?;
     Ok(())
 }
 
 #[test]
-fn the_index_takes_plain_integers() {
-    let mut index = KeyIndex::new();
-    index.put(b"k", Revision { main: 2, sub: 1 }, |_, _| 10);
-    let found = Revision::from(index.view().get(b"k", 2).unwrap().mod_revision);
-    assert_eq!((found.main, found.sub), (2, 1));
-    assert_eq!(index.view().get(b"k", 1), None);
+fn a_transaction_takes_a_lock() -> Outcome {
+    let dir = tempfile::tempdir()?;
+    let store = MvccStore::new(backend(&dir))?;
+    use rusd::storage::{Compare, CompareResult, CompareTarget, TxnOp};
+
+    let is_free = Compare {
+        key: b"lock".to_vec(),
+        target: CompareTarget::Version(0),
+        result: CompareResult::Equal,
+    };
+    let take = TxnOp::Put {
+        key: b"lock".to_vec(),
+        value: b"mine".to_vec(),
+        lease: 0,
+    };
+    assert!(store.txn([is_free], [take], [])?.succeeded);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_compactor_keeps_the_last_revisions() -> Outcome {
+    let dir = tempfile::tempdir()?;
+    let store = MvccStore::new(backend(&dir))?;
+    for _ in 0..150 {
+        store.put(b"k", b"v", 0)?;
+    }
+    use rusd::storage::{CompactionMode, Compactor};
+    use std::time::Duration;
+
+    let every_minute = CompactionMode::Periodic(Duration::from_secs(60));
+    let retention = Duration::from_secs(3600);
+    let compactor = Compactor::new(store.clone(), every_minute, retention);
+    let task = compactor.run();
+    compactor.compact_to(store.current_revision() - 100).await?;
+    task.abort();
+    assert_eq!(store.compact_revision(), 51);
+    Ok(())
 }
 
 #[test]
-fn a_backend_that_cannot_open_returns_a_backend_error() {
-    let file = tempfile::NamedTempFile::new().unwrap();
-    let error: BackendError = backend(file.path()).err().unwrap();
-    assert!(!error.is_deterministic());
+fn trees_are_restored() -> Outcome {
+    let dir = tempfile::tempdir()?;
+    let backend = backend(&dir);
+    backend.put("meta", b"schema", b"1")?;
+    let snapshot = backend.snapshot()?;
+
+    backend.batch_put("kv", &[(b"user/1", b"ann"), (b"user/2", b"bo")])?;
+    assert_eq!(backend.scan_prefix("kv", b"user/", 0)?.len(), 2);
+
+    backend.restore(&snapshot)?;
+    assert_eq!(backend.get("kv", b"user/1")?, None);
+    assert_eq!(backend.get("meta", b"schema")?, Some(b"1".to_vec()));
+    Ok(())
+}
+
+#[test]
+fn the_index_has_revisions() {
+    use rusd::storage::{KeyIndex, Revision};
+
+    let mut index = KeyIndex::new();
+    index.put(b"pod", Revision::new(2, 0));
+    index.tombstone(b"pod", Revision::new(3, 0));
+    assert_eq!(index.get(b"pod", 2), Some(Revision::new(2, 0)));
+    assert_eq!(index.get(b"pod", 3), None);
 }

@@ -3,7 +3,7 @@
 //! ```text
 //! data       data directories of each release and format
 //! interface  the flags, keys, routes, metrics and chart values of the last release
-//! embedding  the embeddable store, by the names at the root of `rusd::storage`
+//! embedding  the examples of the page on `rusd::storage`
 //! ```
 //!
 //! The rolling upgrade is in `tests/cluster/upgrade.rs`.

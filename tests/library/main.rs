@@ -10,3 +10,4 @@ mod configurations;
 mod fuzz_seeded;
 mod restoring;
 mod scripts;
+mod storage;

@@ -8,6 +8,7 @@ mod console_routes;
 mod crash;
 mod damage;
 mod disk_faults;
+mod embedded_kill;
 mod failing_disk;
 mod fairness;
 mod herds;
