@@ -66,10 +66,9 @@ pub fn table<const N: usize>(rows: &[[String; N]]) -> String {
 
 /// A size in binary units.
 pub fn bytes(count: i64) -> String {
-    let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
-    match units.into_iter().find(|(shift, _)| count >= 1 << shift) {
-        Some((shift, unit)) => format!("{:.1} {unit}", count as f64 / (1u64 << shift) as f64),
-        None => format!("{count} B"),
+    match u64::try_from(count) {
+        Ok(count) => bytesize::ByteSize(count).display().iec().to_string(),
+        Err(_) => format!("{count} B"),
     }
 }
 

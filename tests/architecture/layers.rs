@@ -52,7 +52,7 @@ const ROOMS: &[Room] = &[
         ours: &[],
         foreign: &[
             "bytes",
-            "jiff",
+            "bytesize",
             "prost",
             "serde",
             "serde_json",
@@ -184,6 +184,7 @@ const ROOMS: &[Room] = &[
             "md-5",
             "object_store",
             "prost",
+            "quick-xml",
             "rand",
             "reqwest",
             "rustls",

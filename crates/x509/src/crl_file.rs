@@ -1,6 +1,9 @@
 //! Splits a CRL file into its lists. Files are made with `cat`, so PEM and DER may follow each other in any order.
 //!
 //! A skipped list would let revoked clients in. So anything but a list, another PEM block or text is an error.
+//!
+//! The PEM reader of `rustls-pki-types` cannot do this. It silently skips DER, a block that is indented or follows a byte
+//! order mark, and a block that begins on the last line of another.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

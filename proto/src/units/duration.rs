@@ -1,10 +1,11 @@
-//! Durations: all that Go reads, such as `.5s` and `30m1h`, and all that jiff reads, such as `7d` and `1h 30m`.
+//! Durations in Go's grammar, such as `.5s` and `30m1h`, plus the units `d` and `w`.
+//!
+//! The grammar is written out, because etcd accepts forms such as `.5s` that `humantime` and `jiff` refuse.
 
-use jiff::{SignedDuration, Span, SpanRelativeTo};
 use std::time::Duration;
 
 /// What a unit is worth in nanoseconds. The micro sign and the Greek letter mu are both in use.
-const UNITS: &[(&str, u64)] = &[
+const UNITS: &[(&str, u128)] = &[
     ("ns", 1),
     ("us", 1_000),
     ("\u{b5}s", 1_000),
@@ -13,49 +14,40 @@ const UNITS: &[(&str, u64)] = &[
     ("s", 1_000_000_000),
     ("m", 60_000_000_000),
     ("h", 3_600_000_000_000),
+    ("d", 24 * 3_600_000_000_000),
+    ("w", 7 * 24 * 3_600_000_000_000),
 ];
 
 /// Reads a duration that is not negative. A day has 24 hours. Months and years have no fixed length, and are refused.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let signed = as_go(text).or_else(|| as_jiff(text)).ok_or_else(|| {
-        format!("{text:?} is not a duration such as \"300ms\", \"5s\" or \"1h30m\"")
-    })?;
-    Duration::try_from(signed).map_err(|_| format!("{text:?} is negative"))
-}
-
-/// A span has days and weeks, but a smaller range.
-fn as_jiff(text: &str) -> Option<SignedDuration> {
-    text.parse().ok().or_else(|| {
-        let span: Span = text.parse().ok()?;
-        span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()
-    })
+    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+    match terms(unsigned) {
+        None => Err(format!(
+            "{text:?} is not a duration such as \"300ms\", \"5s\" or \"1h30m\""
+        )),
+        Some(duration) if text.starts_with('-') && !duration.is_zero() => {
+            Err(format!("{text:?} is negative"))
+        }
+        Some(duration) => Ok(duration),
+    }
 }
 
 /// A sequence of decimal numbers, each with an optional fraction and a unit; or a bare `0`.
-fn as_go(text: &str) -> Option<SignedDuration> {
-    let mut rest = text.trim_start_matches(['+', '-']);
-    let sign = text.strip_suffix(rest)?;
-    if rest == "0" {
-        return Some(SignedDuration::ZERO);
-    }
-    let mut total_nanos = 0_i64;
-    loop {
+fn terms(text: &str) -> Option<Duration> {
+    let (mut total, mut rest) = if text == "0" { (0, "") } else { term(text)? };
+    while !rest.is_empty() {
         let (nanos, after) = term(rest)?;
-        total_nanos = total_nanos.checked_add_unsigned(nanos)?;
-        rest = after;
-        if rest.is_empty() {
-            break;
-        }
+        (total, rest) = (total.checked_add(nanos)?, after);
     }
-    match (sign, total_nanos) {
-        ("" | "+", _) | (_, 0) => Some(SignedDuration::from_nanos(total_nanos)),
-        ("-", _) => Some(SignedDuration::from_nanos(-total_nanos)),
-        _ => None,
-    }
+    let seconds = i64::try_from(total / 1_000_000_000).ok()?;
+    Some(Duration::new(
+        seconds.unsigned_abs(),
+        (total % 1_000_000_000) as u32,
+    ))
 }
 
 /// One `number unit` pair at the start of `text`: its nanoseconds, and what follows it.
-fn term(text: &str) -> Option<(u64, &str)> {
+fn term(text: &str) -> Option<(u128, &str)> {
     let (whole, rest) = digits(text);
     let (fraction, rest) = match rest.strip_prefix('.') {
         Some(after_point) => digits(after_point),
@@ -69,7 +61,7 @@ fn term(text: &str) -> Option<(u64, &str)> {
         .unwrap_or(rest.len());
     let (unit, after) = rest.split_at(unit_end);
     let scale = UNITS.iter().find(|(name, _)| *name == unit)?.1;
-    let whole_value: u64 = if whole.is_empty() {
+    let whole_value: u128 = if whole.is_empty() {
         0
     } else {
         whole.parse().ok()?
@@ -79,7 +71,7 @@ fn term(text: &str) -> Option<(u64, &str)> {
     let mut weight = scale;
     for digit in fraction.bytes() {
         weight /= 10;
-        nanos = nanos.checked_add(u64::from(digit - b'0') * weight)?;
+        nanos = nanos.checked_add(u128::from(digit - b'0') * weight)?;
     }
     Some((nanos, after))
 }
@@ -100,18 +92,15 @@ mod tests {
     fn the_forms_of_every_program_are_read() {
         for (texts, seconds) in [
             ("0|-0|0s", 0),
-            (
-                "90m|1.5h|+1h30m|30m1h|.5h1.h|1h 30m|90 minutes|PT90M|01:30:00",
-                5_400,
-            ),
-            ("168h|7d|1w|P7D", 604_800),
+            ("90m|1.5h|+1h30m|30m1h|.5h1.h", 5_400),
+            ("168h|7d|1w|6d24h|6.5d12h", 604_800),
             ("9999999999h", 9_999_999_999 * 3_600),
         ] {
             for text in texts.split('|') {
                 assert_eq!(duration(text), Ok(Duration::from_secs(seconds)), "{text}");
             }
         }
-        for text in "|-|5|5S|1M|1mo|1y|-1s|-1d|--1s|++1s|1h ago".split('|') {
+        for text in "|-|5|5S|1M|1mo|1y|-1s|-1d|--1s|++1s|1h ago|1h 30m|90 minutes|PT90M|01:30:00|9999999999999999h".split('|') {
             assert!(duration(text).is_err(), "{text}");
         }
     }

@@ -1,6 +1,6 @@
 //! Sizes and counts.
 
-const FRACTION_DIGITS_MAX: usize = 9;
+use bytesize::ByteSize;
 
 /// Reads a whole decimal number without a sign.
 pub fn count(text: &str) -> Option<u64> {
@@ -11,35 +11,18 @@ pub fn count(text: &str) -> Option<u64> {
 /// Reads bytes, with an optional unit in any case. kB to TB are powers of 1000, and KiB to TiB are powers of 1024. The
 /// B may be left out.
 pub fn size(text: &str) -> Result<u64, String> {
-    let bytes = bytes(text)
-        .ok_or_else(|| format!("{text:?} is not a size such as 4096, 100MB or 1.5GiB"))?;
-    u64::try_from(bytes).map_err(|_| format!("{text:?} is above {} bytes", u64::MAX))
-}
-
-fn bytes(text: &str) -> Option<u128> {
-    let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let unit = text[number.len()..].to_ascii_lowercase();
-    let factor = match unit.strip_suffix('b').unwrap_or(&unit).as_bytes() {
-        [] => 1,
-        [letter] => 1000u128.pow(power(*letter)?),
-        [letter, b'i'] => 1024u128.pow(power(*letter)?),
-        _ => return None,
-    };
-    let number = number.strip_suffix(' ').unwrap_or(number);
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
-    let places = Some(fraction.len()).filter(|it| *it <= FRACTION_DIGITS_MAX)?;
-    let (whole, fraction) = (u128::from(count(whole)?), u128::from(count(fraction)?));
-    // There is no fraction of a byte.
-    (factor > 1 || fraction == 0)
-        .then(|| whole * factor + fraction * factor / 10u128.pow(places as u32))
-}
-
-fn power(letter: u8) -> Option<u32> {
-    b"kmgt"
-        .iter()
-        .zip(1..)
-        .find(|it| *it.0 == letter)
-        .map(|it| it.1)
+    // `bytesize` drops a fraction of a byte, which is a forgotten unit, and it saturates.
+    let number = text.trim().trim_end_matches(['b', 'B', ' ']).parse::<f64>();
+    let is_fraction = number.is_ok_and(|it| it.fract() > 0.0);
+    match text.parse().ok().filter(|_| !is_fraction) {
+        None => Err(format!(
+            "{text:?} is not a size such as 4096, 100MB or 1.5GiB"
+        )),
+        Some(ByteSize(u64::MAX)) => {
+            count(text).ok_or_else(|| format!("{text:?} is above {} bytes", u64::MAX))
+        }
+        Some(ByteSize(bytes)) => Ok(bytes),
+    }
 }
 
 #[cfg(test)]
@@ -57,8 +40,18 @@ mod tests {
             ("64 KiB", 65_536),
             ("1.5GiB", 3 << 29),
             ("3Ti", 3 << 40),
+            ("2 GB", 2_000_000_000),
+            ("1.5gi", 3 << 29),
+            ("2.01kB", 2_010),
+            ("9007199254740993B", (1 << 53) + 1),
+            ("18446744073709551615", u64::MAX),
         ] {
             assert_eq!(size(text), Ok(expected), "{text}");
+        }
+        for text in
+            "|MB|-1|1.5|1.5 B|1,5GB|1.2.3k|8e9|1iB|18446744073709551616|16777216TiB".split('|')
+        {
+            assert!(size(text).is_err(), "{text}");
         }
     }
 }
