@@ -53,6 +53,7 @@ impl Caller {
         self.proven_user = Some(Proof::of_name(user));
     }
 
+    /// Whether a healthy peer has already checked this caller's credentials.
     pub fn is_authorized_by_peer(&self) -> bool {
         self.proven_user.is_some() && self.token.as_deref() == Some(AUTHORIZED_BY_PEER)
     }

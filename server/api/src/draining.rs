@@ -34,6 +34,7 @@ impl<const CALLS: isize> Drop for Counted<'_, CALLS> {
 }
 
 impl Api {
+    /// A shutdown waits for the call until the result is dropped.
     pub fn count_unary_call(&self) -> Counted<'_, 1> {
         Counted::new(&self.draining.unary_calls)
     }

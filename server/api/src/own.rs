@@ -86,10 +86,11 @@ macro_rules! names {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[allow(clippy::enum_variant_names)] // Each begins with its service.
         pub enum OwnRpc {
-            $($($rpc,)*)*
+            $($(#[doc = $name] $rpc,)*)*
         }
 
         impl OwnRpc {
+            /// How many there are.
             pub const COUNT: usize = Self::ALL.len();
             /// All of them, in the order of their numbers.
             pub const ALL: [Self; [$($($name,)*)*].len()] = [$($(Self::$rpc,)*)*];

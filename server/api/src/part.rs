@@ -9,11 +9,13 @@ pub type TextBytes = fn(&[Bytes]) -> u64;
 /// A message, or a part of one. The encodings of its parts, one after the other, are the encoding of the message.
 #[derive(Debug)]
 pub struct Part<M> {
+    /// The response, or its next piece.
     pub message: M,
     /// The encoded size of the parts that follow.
     pub rest_bytes: u64,
     /// The [`TextBytes`] of the events of all parts. 0 unless the transport has asked for it.
     pub events_text_bytes: u64,
+    /// Where its memory is counted.
     pub memory: PartMemory,
 }
 
@@ -29,6 +31,7 @@ pub enum PartMemory {
 }
 
 impl<M> Part<M> {
+    /// A response that has no further part.
     pub fn whole(message: M, memory: PartMemory) -> Self {
         Self {
             message,
@@ -38,6 +41,7 @@ impl<M> Part<M> {
         }
     }
 
+    /// The same, with [`PartMemory::Own`].
     pub fn own(message: M) -> Self {
         Self::whole(message, PartMemory::Own)
     }

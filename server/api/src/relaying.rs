@@ -78,6 +78,7 @@ pub(super) struct Relaying {
 }
 
 impl Api {
+    /// Sets the transport that carries relayed calls. Only the first call has an effect.
     pub fn set_detour(&self, detour: Weak<dyn Detour>) {
         self.relaying.detour.get_or_init(|| detour);
     }

@@ -69,7 +69,9 @@ impl Watched {
 /// What the process does with its directories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
+    /// The member has not opened its directories yet.
     Waiting,
+    /// The member has opened them.
     Running,
 }
 

@@ -35,6 +35,7 @@ const OTHERS: u32 = 0o007;
 
 /// Why a data directory cannot be served. Each says what to do.
 #[derive(Debug, Error)]
+#[allow(missing_docs)] // The messages explain the fields.
 pub enum DataDirError {
     /// etcd has made it.
     #[error(

@@ -11,6 +11,7 @@ use thiserror::Error;
 
 /// Why what is on disk cannot be served. Each text says what to do.
 #[derive(Debug, Error)]
+#[allow(missing_docs)] // The messages explain the fields.
 pub enum DiskError {
     /// The log cannot be opened or set up.
     #[error(transparent)]

@@ -25,6 +25,7 @@ fn sync_parent(path: &Path) -> Result<(), DataDirError> {
 }
 
 impl ForceMarker {
+    /// `is_flag_given` says whether this start has `--force-new-cluster`.
     pub fn new(data_dir: &Path, is_flag_given: bool) -> Self {
         Self {
             data_dir: data_dir.to_owned(),

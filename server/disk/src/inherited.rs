@@ -21,6 +21,7 @@ pub struct Inheritance {
     pub compresses_log: bool,
 }
 
+/// An adopted entry, by its index, whose effect depends on an unknown patch release of etcd.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "etcd had not applied log entry {0}, its effect depends on etcd's patch version, and no other member \

@@ -89,6 +89,7 @@ use tracing::{info, warn};
 /// What is configured about the disk.
 #[derive(Clone)]
 pub struct Settings {
+    /// The settings of the storage engine.
     pub storage: Storage,
     /// Whether the member is to go on alone, and with how many learners if not.
     pub cluster: Cluster,
@@ -125,6 +126,7 @@ fn engine_kind(engine: StorageEngine, store: &Path) -> Result<EngineKind, Engine
 
 /// All that is on disk, open.
 pub struct Disk {
+    /// The Raft log.
     pub log: Log,
     /// Whose log it is.
     pub identity: Identity,

@@ -19,8 +19,11 @@ const FILE: &str = super::small_files::BACKUP_LINEAGE.name;
 /// What the file holds.
 #[derive(Default)]
 pub struct Stored {
+    /// Absent if the file is missing.
     pub lineage: Option<Lineage>,
+    /// Where the data came from.
     pub provenance: Provenance,
+    /// What is known of the log that preceded this one.
     pub former: FormerLog,
 }
 
@@ -28,6 +31,7 @@ pub(super) fn file(store: &Path) -> SmallFile<'_> {
     SmallFile::new(store, FILE)
 }
 
+/// Reads it from the storage's directory.
 pub fn read(store: &Path) -> Stored {
     if !file(store).exists() {
         return Stored::default();
@@ -43,6 +47,7 @@ pub fn read(store: &Path) -> Stored {
 }
 
 impl Stored {
+    /// Writes it to the storage's directory.
     pub fn write(&self, store: &Path) -> io::Result<()> {
         let mut text = format!("{}{}", self.lineage.unwrap_or_default(), self.provenance);
         if self.former != FormerLog::default() {

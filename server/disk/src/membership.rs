@@ -28,6 +28,7 @@ use tracing::warn;
 /// The directory beside `member/`.
 pub(super) const DIR: &str = "membership";
 
+/// The errors here are only shown to the operator.
 pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 #[derive(Serialize, Deserialize)]
@@ -75,6 +76,7 @@ pub struct MembershipFiles {
 }
 
 impl MembershipFiles {
+    /// Takes the lock of the data directory.
     pub fn lock(path: &Path, wal_dir: Option<&Path>) -> std::result::Result<Self, DataDirError> {
         if !path.exists() {
             make_dir(path)?;
@@ -90,10 +92,12 @@ impl MembershipFiles {
         }
     }
 
+    /// The stored notes, or empty ones if none can be read.
     pub fn notes(&self) -> Notes {
         read(NOTES.at(&self.layout.root.join(DIR))).unwrap_or_default()
     }
 
+    /// Stores the notes.
     pub fn record(&self, notes: &Notes) -> Result<()> {
         let dir = self.layout.root.join(DIR);
         make_dir(&dir)?;
@@ -125,6 +129,7 @@ impl MembershipFiles {
         }
     }
 
+    /// Whether the volumes hold no member's data.
     pub fn is_empty(&self) -> bool {
         matches!(self.find(), Found::Nothing)
     }
@@ -142,6 +147,7 @@ impl MembershipFiles {
         dirs.find_map(|dir| owner_at(&dir))
     }
 
+    /// Begins to watch for a volume that is mounted late.
     pub fn watch(&self) -> Arrivals {
         Arrivals::watch(&self.layout)
     }
@@ -177,6 +183,7 @@ impl MembershipFiles {
         ((identity.cluster.0, identity.member.0) == (owner.cluster, owner.member)).then_some(owner)
     }
 
+    /// Records which member the volumes belong to, and whether it was removed.
     pub fn mark(&self, owner: Owner, is_removed: bool) -> Result<()> {
         let history = History { owner, is_removed };
         if let Some(dir) = self.layout.own_wal_dir().map(|it| it.join(DIR)) {

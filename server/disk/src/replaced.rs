@@ -236,6 +236,7 @@ impl Replaced {
         }
     }
 
+    /// Tells the operator how to free their space.
     pub fn remedy(&self) -> String {
         let flag = |(name, dir): (&str, &Path)| {
             let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());

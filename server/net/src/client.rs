@@ -18,13 +18,17 @@ const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// How long the other side is waited for.
 #[derive(Clone, Copy)]
 pub struct Timeouts {
+    /// For making the connection.
     pub dial: Duration,
+    /// For each request.
     pub request: Duration,
+    /// Absent if no pings are sent.
     pub keepalive: Option<KeepAlive>,
 }
 
 /// A connection to one endpoint.
 pub struct Client {
+    /// Carries the calls.
     pub channel: Channel,
     /// Proves who this member is, if the other side has users.
     pub token: Option<AsciiMetadataValue>,

@@ -31,7 +31,9 @@ const URLS_MAX: usize = 8;
 /// What a process has, before its member runs.
 #[derive(Clone, Copy, Debug, Default)]
 pub enum Standing {
+    /// The member has no data.
     Empty,
+    /// It is still opening its data.
     #[default]
     Opening,
     /// With the cluster ID and the fingerprint.
@@ -100,6 +102,7 @@ impl EarlyPort {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Changes what callers are told.
     pub fn set_standing(&self, standing: Standing) {
         self.state().0 = standing;
     }
@@ -109,6 +112,7 @@ impl EarlyPort {
         self.credential.get_or_init(|| credential);
     }
 
+    /// Takes the calls that have arrived since the last time.
     pub fn take_calls(&self) -> BTreeMap<String, Call> {
         std::mem::take(&mut self.state().1)
     }

@@ -40,6 +40,7 @@ const NO_REPORT: Refusal = refusal(
 
 /// Who has responded.
 pub enum Greeted {
+    /// A member with `--auto-membership`, and its report.
     Report(Bytes),
     /// A member that does not know the route.
     Manual(ClusterId, Vec<MemberJson>),
@@ -60,6 +61,7 @@ fn signed(direction: &str, context: &HeaderValue, body: &[u8]) -> Vec<u8> {
 }
 
 impl Greeter {
+    /// `token` is that of `--auto-membership-token`.
     pub fn new(token: &str) -> Self {
         let key = hmac::Key::new(
             hmac::HMAC_SHA256,
@@ -77,6 +79,7 @@ impl Greeter {
         idle
     }
 
+    /// Whether the request is a greeting.
     pub fn serves<B>(request: &Request<B>) -> bool {
         request.method() == Method::POST && request.uri().path() == PATH
     }

@@ -68,7 +68,9 @@ pub enum JoinError {
 
 /// A cluster as one of its members describes it.
 pub struct Found {
+    /// Its ID.
     pub cluster: ClusterId,
+    /// Its members, as the peer lists them.
     pub members: Vec<MemberJson>,
 }
 

@@ -31,6 +31,7 @@ pub struct ModeGate {
 }
 
 impl ModeGate {
+    /// Follows the apply mode in `view`.
     pub fn new(view: ModeView, policies: PolicyGate) -> Self {
         let unaware = Mutex::default();
         Self {
@@ -49,6 +50,7 @@ impl ModeGate {
         **self.view.load()
     }
 
+    /// Whether a peer's build has no apply modes.
     pub fn has_unaware_peer(&self) -> bool {
         !self.unaware().is_empty()
     }

@@ -135,6 +135,7 @@ impl Peers {
         self
     }
 
+    /// What judges the processes of these peers.
     pub fn vetting(&self) -> &Vetting {
         &self.vetting
     }

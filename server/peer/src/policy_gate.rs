@@ -23,7 +23,9 @@ const NO_HISTORY_BOUNDS: Refusal = refusal(
 /// See the module.
 #[derive(Debug, Default)]
 pub struct PolicyGate {
+    /// The quotas and rate limits in effect.
     pub policies: PolicyView,
+    /// The members of the cluster.
     pub published: Arc<ArcSwap<Published>>,
     /// This member, and this start of it.
     pub own: (MemberId, Incarnation),

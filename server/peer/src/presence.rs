@@ -30,6 +30,7 @@ impl std::fmt::Debug for PortProber {
 }
 
 impl PortProber {
+    /// Dials with this member's identity.
     pub fn new(shared: &Shared) -> Self {
         Self {
             connector: shared.identity.connector.clone(),

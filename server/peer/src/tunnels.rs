@@ -99,6 +99,7 @@ impl Drop for Offer<'_> {
 }
 
 impl Tunnels {
+    /// `serve` gets each tunnel that a peer opens.
     pub fn new(server: PeerServer, security: &Security, serve: Serve) -> Self {
         Self {
             server,

@@ -75,6 +75,7 @@ fn is_sent_to_own_url(shared: &Shared, headers: &HeaderMap) -> bool {
 }
 
 impl Vetting {
+    /// Reports to Raft through `inputs`.
     pub fn new(
         raft: Arc<RaftStatus>,
         inputs: Port<PeerInput>,

@@ -24,6 +24,7 @@ const REUSE_US: (u64, u64) = (500, 100_000);
 /// What the member does about its memory use. Each level includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Pressure {
+    /// Nothing is held back.
     None,
     /// Queued writes go one at a time, and so do large messages.
     Slowed,
@@ -38,7 +39,9 @@ pub enum Pressure {
 /// The memory that the kernel cannot reclaim, and its limit.
 #[derive(Clone, Copy, Debug)]
 pub struct MemoryUse {
+    /// What the process uses.
     pub used_bytes: u64,
+    /// What it may use.
     pub limit_bytes: u64,
 }
 
@@ -79,6 +82,7 @@ impl MemoryUse {
         self.limit_bytes - MemoryBudget::reserve(self.limit_bytes) / 4 * quarters
     }
 
+    /// The level that follows from both figures.
     pub fn pressure(self) -> Pressure {
         match self.used_bytes {
             used if used < self.leaving(5) => Pressure::None,
@@ -94,6 +98,7 @@ impl MemoryUse {
         self.used_bytes < self.leaving(8)
     }
 
+    /// Whether that level is the highest.
     pub fn is_critical(self) -> bool {
         self.pressure() == Pressure::Critical
     }

@@ -17,14 +17,17 @@ pub fn set_restartable(is_restartable: bool) {
     IS_RESTARTABLE.store(is_restartable, Ordering::SeqCst);
 }
 
+/// Whether this process could start again in place.
 pub fn is_restartable() -> bool {
     IS_RESTARTABLE.load(Ordering::SeqCst) && consumed_file().is_none()
 }
 
+/// Says whether the process starts again in place after its server has ended.
 pub fn allow_restart(is_allowed: bool) {
     IS_ALLOWED.store(is_allowed, Ordering::SeqCst);
 }
 
+/// What [`allow_restart`] was told last.
 pub fn may_restart() -> bool {
     IS_ALLOWED.load(Ordering::SeqCst)
 }

@@ -29,17 +29,27 @@ impl Principal {
 
 /// What this member accepts as proof, and the ports of the auth actor that issues it.
 pub struct Credentials {
+    /// How a token is checked.
     pub tokens: Tokens,
+    /// Checks a password, and issues a token.
     pub login: Port<Login>,
+    /// Hashes a new password.
     pub hash_password: Port<HashPassword>,
+    /// Rereads the signing keys after a token was rejected.
     pub reload_keys: Port<ReloadKeys>,
 }
 
 /// How a token is checked.
 #[derive(Debug)]
 pub enum Tokens {
+    /// No token is issued or accepted.
     None,
-    Simple { ttl_ms: u64 },
+    /// A random token that this member has issued.
+    Simple {
+        /// How long it lasts without use.
+        ttl_ms: u64,
+    },
+    /// A JWT.
     Signed(Arc<dyn TokenVerifier>),
 }
 

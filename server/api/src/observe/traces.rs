@@ -14,6 +14,7 @@ use std::time::SystemTime;
 /// Spans that may wait, as in OpenTelemetry's own libraries.
 const QUEUED_SPANS_MAX: usize = 2048;
 
+/// Counts the spans that did not reach the collector.
 pub static DROPPED: LazyLock<IntCounter> = LazyLock::new(|| {
     counter(
         "rusd_trace_spans_dropped_total",

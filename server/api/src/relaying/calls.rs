@@ -6,7 +6,9 @@ use crate::{CallType, Rpc};
 /// A call of etcd's services or of rusd's own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AnyRpc {
+    /// One of etcd's API.
     Etcd(Rpc),
+    /// One of rusd's own services.
     Own(OwnRpc),
 }
 
@@ -26,6 +28,7 @@ pub(crate) enum Subject {
 }
 
 impl AnyRpc {
+    /// `Maintenance.Snapshot`.
     pub const SNAPSHOT: Self = Self::Etcd(Rpc::Snapshot);
 
     /// The call at `/service/method`.
@@ -35,6 +38,7 @@ impl AnyRpc {
             .or_else(|| OwnRpc::at(path).map(Self::Own))
     }
 
+    /// `/service/method`.
     pub fn path(self) -> &'static str {
         match self {
             Self::Etcd(rpc) => rpc.path(),
@@ -42,6 +46,7 @@ impl AnyRpc {
         }
     }
 
+    /// Which sides of the call stream.
     pub fn kind(self) -> CallType {
         match self {
             Self::Etcd(rpc) => rpc.kind(),

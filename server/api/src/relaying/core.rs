@@ -36,9 +36,11 @@ pub struct Facts {
 /// Who answers a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route {
+    /// This member.
     Here,
     /// This member, after a peer has checked the caller.
     HereIfAllowed,
+    /// A healthy peer.
     Peer,
 }
 
@@ -163,6 +165,7 @@ pub struct Carriage {
 }
 
 impl Carriage {
+    /// Whether the tunnel may carry this call. A password needs TLS if its client used TLS.
     pub fn carries(self, rpc: AnyRpc) -> bool {
         !(self.lacks_tls && rpc.has_password())
     }

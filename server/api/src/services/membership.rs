@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 /// The actor that decides on the membership.
 pub trait Steering: Send + Sync {
+    /// What it is doing, for `rusdctl`.
     fn status(&self) -> pb::MembershipStatus;
 
     /// The connected members that reject this member's `--auto-membership-token`.
@@ -25,6 +26,7 @@ impl std::fmt::Debug for dyn Steering {
 }
 
 impl Api {
+    /// Sets the actor of `--auto-membership`. Only the first call has an effect.
     pub fn steer_by(&self, steering: Arc<dyn Steering>) {
         self.steering.get_or_init(|| steering);
     }

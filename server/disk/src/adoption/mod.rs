@@ -89,7 +89,9 @@ impl Settings {
 
 /// A data directory that this process holds.
 pub enum Locked {
+    /// It is in rusd's format, or new.
     Rusd(DataDir),
+    /// It is in etcd's format, and waits for its adoption.
     Etcd(EtcdDir),
 }
 
@@ -124,6 +126,7 @@ pub struct EtcdDir {
 }
 
 impl EtcdDir {
+    /// The directory.
     pub fn path(&self) -> &Path {
         &self.layout.root
     }
@@ -235,6 +238,7 @@ impl Checked {
         others.cloned().collect()
     }
 
+    /// The cluster version in etcd's data, if one was decided.
     pub fn cluster_version(&self) -> Option<String> {
         self.adoptee.roster.cluster_version.clone()
     }

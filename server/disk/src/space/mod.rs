@@ -43,9 +43,11 @@ pub struct Usage {
     pub unwritten_bytes: u64,
     /// The entries of the log that the engine has not persisted. It may have them in memory.
     pub unpersisted_bytes: u64,
+    /// The size of the checkpoint.
     pub checkpoint_bytes: u64,
     /// Engines that are being written or removed.
     pub copies_bytes: u64,
+    /// The size of the Raft log.
     pub log_bytes: u64,
 }
 

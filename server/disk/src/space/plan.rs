@@ -10,6 +10,7 @@ use super::{Space, Usage, Verdict};
 use rusd_messages::space::Refusal;
 use std::time::Duration;
 
+/// The usual time between two measurements.
 pub const PAUSE: Duration = Duration::from_secs(1);
 /// The pause while the data changes and less than [`BUDGET_BYTES_MAX`] may be written. A follower admits nothing
 /// itself, so only frequent measurements let it stop in time.
@@ -25,6 +26,7 @@ const REFUSED_SNAPSHOT_MS: u64 = 45_000;
 pub struct Peers {
     /// There are other members, and none is known to be etcd or rusd 1.0.0.
     pub all_report: bool,
+    /// This member votes.
     pub is_voter: bool,
     /// The number of other voters.
     pub voters: usize,
@@ -52,6 +54,7 @@ pub struct Spending {
 /// What to do until the next measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
+    /// The state of this member's own disks.
     pub verdict: Verdict,
     /// This member reports a full disk to its peers and its operator.
     pub lacks_room: bool,
@@ -59,6 +62,7 @@ pub struct Plan {
     pub pauses_appends: bool,
     /// A write that finds no space waits for it. Otherwise it ends the process.
     pub waits_for_space: bool,
+    /// Set if writes that add data are refused.
     pub refusal: Option<Refusal>,
     /// The new budget.
     pub granted_bytes: i64,

@@ -24,6 +24,7 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
+    /// Reads the files that `security` names. Messages call the listener `endpoint`.
     pub fn load(
         endpoint: &'static str,
         security: &Security,

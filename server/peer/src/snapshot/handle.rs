@@ -15,6 +15,7 @@ const TICK: Duration = Duration::from_millis(100);
 /// The actor's ports, and the queues on which it starts transfers.
 #[derive(Clone)]
 pub struct Handle {
+    /// The ports of the actor.
     pub ports: Ports,
     pub(super) sends: flume::Receiver<Delivery<StartSend>>,
     pub(super) fetches: flume::Receiver<Delivery<StartFetch>>,

@@ -55,6 +55,7 @@ impl Pins {
         Self::kept_by(Handle::standalone(Arc::default(), None), pin, read)
     }
 
+    /// The actor decides how long each pin is kept.
     pub fn kept_by(actor: Handle, pin: Port<PinState<Pin>>, read: Port<Read>) -> Arc<Self> {
         let mut pace = tokio::time::interval(PAGE_INTERVAL);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -21,9 +21,11 @@ use usage::Usage;
 
 /// What is configured and shown as a gauge.
 pub struct Facts {
+    /// The version of etcd that this member reports.
     pub version: ReportedVersion,
     /// Size above which writes are refused; none: no limit.
     pub quota_bytes: Option<u64>,
+    /// The feature gates.
     pub gates: FeatureGates,
 }
 

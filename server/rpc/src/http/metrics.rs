@@ -118,6 +118,7 @@ pub(super) fn prefers_gzip(headers: &HeaderMap) -> bool {
     gzip > plain
 }
 
+/// The arguments of this process, without their secrets.
 pub fn command_line() -> Vec<String> {
     rusd_command_line::without_secrets(rusd_command_line::original(), flags::is_secret)
 }

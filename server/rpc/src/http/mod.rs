@@ -103,6 +103,7 @@ impl Http {
         Self { waiting, ..self }
     }
 
+    /// Whether this listener serves the web console.
     pub fn serves_console(&self) -> bool {
         self.has_gateway && self.has_console
     }

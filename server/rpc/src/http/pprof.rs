@@ -22,6 +22,7 @@ const INDEX: &str = "profile?seconds=30  processor time by thread\n\
 /// Amounts by name.
 type Samples = BTreeMap<String, u64>;
 
+/// Answers a request below `/debug/pprof`.
 pub async fn serve(path: &str, query: &str) -> Response<Body> {
     let profile = match path.trim_start_matches(PREFIX) {
         "" | "/" => return text(StatusCode::OK, INDEX),

@@ -26,6 +26,7 @@ const URLS_MAX: usize = 8;
 pub struct Setup {
     /// While auth is off.
     pub exposure: Exposure,
+    /// The files whose expiry is checked.
     pub certificates: Vec<CertificateFile>,
     /// Without passwords.
     pub command_line: Vec<String>,
@@ -33,8 +34,11 @@ pub struct Setup {
     pub settings: BTreeMap<String, String>,
     /// The machine that it runs on.
     pub node: Option<String>,
+    /// The URLs of `--listen-peer-urls`.
     pub peer_listeners: Vec<EtcdUrl>,
+    /// `--data-dir`.
     pub data_dir: PathBuf,
+    /// `--wal-dir`.
     pub wal_dir: Option<PathBuf>,
     /// Reads the details from those two directories. It blocks.
     pub examine: fn(&Path, Option<&Path>) -> Details,
@@ -54,8 +58,11 @@ impl Setup {
 /// A PEM file in use. It is read for each diagnosis, because it may be replaced while the member runs.
 #[derive(Clone, Debug)]
 pub struct CertificateFile {
+    /// What a finding calls this file.
     pub place: String,
+    /// It begins with this member's own certificate. Otherwise it is a bundle of CAs.
     pub has_leaf: bool,
+    /// The PEM file.
     pub path: PathBuf,
 }
 

@@ -29,12 +29,14 @@ const DIAGNOSES_MAX: usize = 4;
 
 /// Observes all members. The peer transport implements it.
 pub trait Observe: Send + Sync {
+    /// Gathers the observations of every member.
     fn cluster<'a>(
         &'a self,
         api: &'a Api,
         compare_data: bool,
     ) -> BoxFuture<'a, (Cluster, DetailsById)>;
 
+    /// Asks one member about itself.
     fn member<'a>(
         &'a self,
         api: &'a Api,

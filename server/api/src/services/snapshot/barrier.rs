@@ -26,6 +26,7 @@ pub trait Prober: std::fmt::Debug + Send + Sync {
 }
 
 impl Api {
+    /// Sets what tells whether a voter runs. Only the first call has an effect.
     pub fn set_prober(&self, prober: Box<dyn Prober>) {
         self.prober.get_or_init(|| prober);
     }
