@@ -1,7 +1,7 @@
 //! The thread that measures the disk, and passes the plan of [`Space`] to those who act on it.
 //!
-//! It also pauses the log while files of the member are [missing](rusd_held_files). The member does not exit then, because
-//! its open files may be the last copy of the data.
+//! It also pauses the log while files of the member are [missing](rusd_held_files).
+//! The member does not exit then, because its open files may be the last copy of the data.
 //!
 //! It keeps the [witnesses](rusd_disk::witness) of the log. If those are overwritten, the member exits: its open
 //! files no longer hold its data.

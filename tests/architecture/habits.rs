@@ -46,7 +46,7 @@ const TIMERS: &[(&str, usize, &str)] = &[
     ("server/api/src/admit/fairness/gate.rs", 1, "the clock of the write scheduler, while writes wait"),
     ("server/api/src/draining.rs", 1, "a shutdown waits for the calls in flight"),
     ("server/api/src/leader.rs", 5, "one request waits for a leader until its deadline, or one stream checks for one"),
-    ("server/api/src/relaying.rs", 2, "repeats a read until this member has caught up; one snapshot waits for health reports"),
+    ("server/api/src/relaying.rs", 2, "repeats a read until it has caught up; a snapshot waits for health reports"),
     ("server/api/src/stalls.rs", 1, "reports a stalled write path"),
     ("server/process/src/audit/writer.rs", 1, "retries a write of the audit log"),
     ("src/bin/rusdutl/cli.rs", 1, "waits for a file lock"),

@@ -1,4 +1,5 @@
-//! The table of `server/disk/src/small_files.rs` describes real directories, and rusd deletes no file that it has not made.
+//! The table of `server/disk/src/small_files.rs` describes real directories, and rusd deletes
+//! no file that it has not made.
 
 #[path = "../../server/disk/src/small_files.rs"]
 mod table;

@@ -1,4 +1,5 @@
-//! The shell of relaying: gathers the facts for [`core`], and publishes its state. `server/rpc/src/grpc/relay` carries the calls.
+//! The shell of relaying: gathers the facts for [`core`], and publishes its state.
+//! `server/rpc/src/grpc/relay` carries the calls.
 
 mod calls;
 pub mod core;

@@ -169,7 +169,8 @@ fn crates_depend_on_the_rooms_below_them() {
         .iter()
         .map(|package| package["name"].as_str().unwrap().to_owned())
         .collect();
-    let found = wrong(ROOMS, &packages, &dependencies(&metadata));
+    let rooms = [ROOMS, super::server::ROOMS].concat();
+    let found = wrong(&rooms, &packages, &dependencies(&metadata));
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }
 

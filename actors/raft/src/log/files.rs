@@ -9,7 +9,8 @@
 //! ends with the path, the error and a remedy before raft-engine can panic. Other failures are returned, with the error
 //! number that raft-engine leaves out.
 //!
-//! raft-engine cannot skip a new segment or a delete. Both wait while the member's files are [missing](rusd_held_files).
+//! raft-engine cannot skip a new segment or a delete. Both wait while the member's files are
+//! [missing](rusd_held_files).
 //!
 //! On macOS raft-engine calls `fsync`, which leaves the data in the drive's cache. There the log is synced through a
 //! second descriptor with [`File::sync_data`], which is `F_FULLFSYNC` on Apple's systems.

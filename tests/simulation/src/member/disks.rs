@@ -146,7 +146,7 @@ impl Disks {
         host.mark("engines rebuilt");
     }
 
-    /// Whether the checkpoint has entries that the log lacks. `server/disk` then neither rebuilds nor fetches an engine.
+    /// Whether the checkpoint has entries that the log lacks. `server/disk` then rebuilds or fetches no engine.
     pub fn checkpoint_contradicts_log(&self) -> bool {
         self.checkpoint.as_ref().is_some_and(|checkpoint| {
             let fit = recovery::checkpoint_fit(self.log_range(), self.in_log(checkpoint.applied));
