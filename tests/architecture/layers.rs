@@ -303,7 +303,13 @@ const ROOMS: &[Room] = &[
     Room {
         name: "rusd-members",
         ours: &["rusd-messages", "rusd-proto"],
-        foreign: &["actix", "prometheus", "serde", "tracing"],
+        foreign: &["actix", "prometheus", "tracing"],
+        ours_for_tests: &["rusd-kit"],
+    },
+    Room {
+        name: "rusd-autopilot",
+        ours: &["rusd-messages", "rusd-proto"],
+        foreign: &["actix", "serde", "tracing"],
         ours_for_tests: &["rusd-kit"],
     },
     Room {
@@ -467,6 +473,7 @@ const ROOMS: &[Room] = &[
         name: "rusd-simulation",
         ours: &[
             "rusd-auth",
+            "rusd-autopilot",
             "rusd-compactor",
             "rusd-consistency",
             "rusd-history",

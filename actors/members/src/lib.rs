@@ -21,7 +21,6 @@
 //! member with a higher `--leader-priority`; `prioritizing` performs its effects.
 //! [`health`] decides whether this member is sick, and on every move of the leader; `monitoring` is its shell,
 //! and `commands` its link to Raft.
-//! [`autopilot`] is the core of `--auto-membership`, and `piloting` is its actor.
 //! [`start_gate`] decides whether a member may begin a cluster, before any actor runs.
 //!
 //! `reconciler` is the first core and `proposal` what it proposes, `waiting` holds those who asked for an alarm,
@@ -32,7 +31,6 @@
 #![deny(clippy::disallowed_methods)]
 
 mod actor;
-pub mod autopilot;
 mod commands;
 pub mod health;
 mod metrics;
@@ -40,7 +38,6 @@ mod modes;
 mod monitoring;
 mod nospace;
 pub mod participation;
-mod piloting;
 mod prioritizing;
 pub mod priority;
 mod proposal;
@@ -54,12 +51,11 @@ mod waiting;
 
 pub use modes::ModeFacts;
 pub use nospace::{Clearing, Space};
-pub use piloting::{PilotLinks, PilotMessage, Resized};
 pub use prioritizing::PriorityLinks;
 pub use proposal::Proposal;
 pub use reconciler::MembersConfig;
 pub use report::removed as report_removal;
-pub use start::{Links, Ports, Started, start, start_pilot};
+pub use start::{Links, Ports, Started, start};
 pub use supervision::SupervisionLinks;
 
 // Paths of release 0f808c7.

@@ -1,11 +1,9 @@
 //! How the members actor is started and connected, and what it receives.
 
 use crate::actor::{Connect, Members};
-use crate::autopilot::Autopilot;
 use crate::metrics;
 use crate::monitoring::Monitor;
 use crate::participation::Participation;
-use crate::piloting::{Pilot, PilotLinks, PilotMessage};
 use crate::prioritizing::{Prioritizing, PriorityLinks};
 use crate::priority::PriorityConfig;
 use crate::reconciler::MembersConfig;
@@ -28,8 +26,6 @@ const ALARMS_QUEUE: usize = 4_096;
 const VERDICTS_QUEUE: usize = 1_024;
 /// Each peer sends one notice per election timeout.
 const NOTICES_QUEUE: usize = 64;
-/// Each peer reports three times per election timeout.
-const PILOT_QUEUE: usize = 256;
 /// Role changes come seconds apart.
 const ROLES_QUEUE: usize = 64;
 
@@ -119,14 +115,4 @@ pub fn start(arbiter: &ArbiterHandle, config: MembersConfig, joined: Reply<()>) 
         ports: Ports::new(&address),
         address,
     }
-}
-
-/// Starts the actor of `--auto-membership`.
-pub fn start_pilot(
-    arbiter: &ArbiterHandle,
-    core: Autopilot,
-    links: PilotLinks,
-) -> Port<PilotMessage> {
-    let address = Pilot::start_in_arbiter(arbiter, move |_| Pilot::new(core, links));
-    Port::new("membership", PILOT_QUEUE, &address)
 }

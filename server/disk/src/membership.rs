@@ -15,7 +15,7 @@ use super::recovery::RecoveryError;
 use super::replaced::{self, Replaced};
 use super::small_files::{HISTORY, NOTES};
 use super::{DataDir, DataDirError, DiskError, Restoring, log};
-use rusd_members::autopilot::{Found, Notes, Owner};
+use rusd_autopilot::{Found, Notes, Owner};
 use rusd_raft::{Bootstrap, Log, LogError, StartError};
 use rusd_settings::RaftLog;
 use rusd_storage::engine::SmallFile;

@@ -2,13 +2,13 @@
 
 use super::line;
 use super::obstacles::sole_member;
+use rusd_autopilot::{Listing, Owner, RestorePoint};
 use rusd_backup_archive::{
     Access, Archive, Claim, Descent, Identities, Objects, Point, Provenance, Restored, Store,
     Target, Tie, Tip, time,
 };
 use rusd_disk::Restoring;
 use rusd_etcd_files::refound;
-use rusd_members::autopilot::{Listing, Owner, RestorePoint};
 use rusd_proto::derived_ids;
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::{ClusterId, MemberId};

@@ -3,8 +3,7 @@
 use super::Membership;
 use super::cluster::member_of;
 use futures_util::future::join_all;
-use rusd_members::PilotMessage;
-use rusd_members::autopilot::{Answer, Input, Target};
+use rusd_autopilot::{Answer, Input, PilotMessage, Target};
 use rusd_peer::Greeted;
 use rusd_settings::EtcdUrl;
 use std::net::{IpAddr, SocketAddr};

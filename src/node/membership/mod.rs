@@ -15,12 +15,12 @@ use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use rusd_disk::membership::MembershipFiles;
-use rusd_members::autopilot::{
-    self, ArchiveRules, Autopilot, Effect, Found, Input, Listed, Owner, Report, Task,
+use rusd_autopilot::{
+    self as autopilot, ArchiveRules, Autopilot, Effect, Found, Input, Listed, Owner, PilotLinks,
+    PilotMessage, Report, Task,
 };
+use rusd_disk::membership::MembershipFiles;
 use rusd_members::start_gate::Candidate;
-use rusd_members::{PilotLinks, PilotMessage};
 use rusd_messages::cells::peer_health::MemberList;
 use rusd_messages::{Clock, Delivery, Port};
 use rusd_net::tls::{self, Connector};
@@ -103,8 +103,7 @@ fn start_actor(
 ) -> io::Result<(Port<PilotMessage>, flume::Sender<()>)> {
     let ((alive, dropped), (sender, started)) = (flume::bounded(0), flume::bounded(1));
     let run = async move {
-        let _caller_waits =
-            sender.send(rusd_members::start_pilot(&Arbiter::current(), core, links));
+        let _caller_waits = sender.send(autopilot::start(&Arbiter::current(), core, links));
         let _ended = dropped.recv_async().await;
     };
     std::thread::Builder::new()

@@ -1,8 +1,8 @@
 //! Restarts the process when data arrives in its directories. It has decided everything without that data.
 
 use super::{Membership, TICKS_PER_ELECTION};
+use rusd_autopilot::State;
 use rusd_disk::arrivals::{Arrivals, Stage};
-use rusd_members::autopilot::State;
 use std::sync::Arc;
 use tracing::warn;
 

@@ -95,12 +95,12 @@ pub(super) const ROOMS: &[Room] = &[
     Room {
         name: "rusd-disk",
         ours: &[
+            "rusd-autopilot",
             "rusd-backup",
             "rusd-backup-archive",
             "rusd-doctor",
             "rusd-etcd-files",
             "rusd-held-files",
-            "rusd-members",
             "rusd-messages",
             "rusd-mvcc",
             "rusd-process",
@@ -255,6 +255,7 @@ pub(super) const ROOMS: &[Room] = &[
         ours: &[
             "rusd-api",
             "rusd-auth",
+            "rusd-autopilot",
             "rusd-backup",
             "rusd-backup-archive",
             "rusd-command-line",

@@ -2,7 +2,7 @@
 
 use super::replica::Command;
 use super::{Bug, ELECTION_MS, TWIN, World};
-use rusd_members::autopilot::{Member, Task, View};
+use rusd_autopilot::{Member, Task, View};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]

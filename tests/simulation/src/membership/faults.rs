@@ -2,7 +2,7 @@
 
 use super::replica::Command;
 use super::{Disk, TWIN, World};
-use rusd_members::autopilot::{Member, Task};
+use rusd_autopilot::{Member, Task};
 
 impl World {
     fn kill(&mut self, at: usize, down_ms_max: u64) {

@@ -11,7 +11,7 @@ mod shell;
 use crate::random::Random;
 use raft::eraftpb::Message;
 use replica::{Command, Data, Replica};
-use rusd_members::autopilot::{Autopilot, Input, Listed, Notes, Report, Target, Task, View};
+use rusd_autopilot::{Autopilot, Input, Listed, Notes, Report, Target, Task, View};
 use std::collections::{BTreeMap, BTreeSet};
 
 const ELECTION_MS: u64 = 1_000;

@@ -3,7 +3,7 @@
 use raft::eraftpb::{ConfChange, ConfChangeType, Entry, EntryType, HardState, Message};
 use raft::storage::MemStorage;
 use raft::{Config, RawNode};
-use rusd_members::autopilot::{Member, Owner, Task, View};
+use rusd_autopilot::{Member, Owner, Task, View};
 use std::collections::BTreeSet;
 
 /// What an entry does. The entry holds only its position in the world's table of commands.

@@ -2,7 +2,7 @@
 
 use super::replica::{Command, Data, Replica};
 use super::{Bug, Disk, ELECTION_MS, Event, Process, STEP_MS, TIMEOUT_MS, TWIN, World};
-use rusd_members::autopilot::{
+use rusd_autopilot::{
     Answer, Autopilot, Config, Effect, Found, Input, Member, Report, Source, State, Target, Task,
 };
 

@@ -1,10 +1,13 @@
-//! The shell around the core [`Autopilot`]. It is an actor of its own, because it runs before the node and after it.
+//! The shell around the core [`Autopilot`].
 
-use crate::autopilot::{Autopilot, Effect, Input, Refusal, Report, View};
+use crate::core::{Autopilot, Effect, Input, Refusal, Report, View};
+use actix::{Actor, ArbiterHandle};
 use rusd_messages::{Port, Reply, receive};
 use rusd_proto::rusdpb::{MembershipIntent, MembershipStatus};
 use tracing::{info, warn};
 
+/// Each peer reports three times per election timeout.
+const QUEUE: usize = 256;
 /// An unchanged reason for waiting is logged again after this time.
 const REPEAT_MS: u64 = 30_000;
 /// A shorter wait is not logged, and reasons are logged no more often than this.
@@ -41,14 +44,14 @@ pub struct PilotLinks {
     pub publish: Box<dyn Fn(Report, MembershipStatus) + Send>,
 }
 
-pub(crate) struct Pilot {
+struct Pilot {
     core: Autopilot,
     links: PilotLinks,
     /// The last reason for waiting that was logged, and when.
     logged: Option<(String, u64)>,
 }
 
-impl actix::Actor for Pilot {
+impl Actor for Pilot {
     type Context = actix::Context<Self>;
 }
 
@@ -56,12 +59,18 @@ receive! { Pilot:
     PilotMessage => |pilot, message, context| pilot.receive(message);
 }
 
+/// Starts the actor.
+pub fn start(arbiter: &ArbiterHandle, core: Autopilot, links: PilotLinks) -> Port<PilotMessage> {
+    let address = Pilot::start_in_arbiter(arbiter, move |_| Pilot::new(core, links));
+    Port::new("membership", QUEUE, &address)
+}
+
 fn log_decision(decision: &str) {
     info!(decision, "membership decision");
 }
 
 impl Pilot {
-    pub(crate) fn new(core: Autopilot, links: PilotLinks) -> Self {
+    fn new(core: Autopilot, links: PilotLinks) -> Self {
         Self {
             core,
             links,

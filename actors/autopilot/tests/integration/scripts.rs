@@ -11,8 +11,8 @@
 //! - `wait SECONDS` lets time pass. Tasks succeed at once, but the first one after `fail ERROR` fails.
 
 use goldenscript::{Command, Context};
+use rusd_autopilot::*;
 use rusd_kit::Args;
-use rusd_members::autopilot::*;
 use rusd_proto::rusdpb::{MembershipIntent, MembershipSeat};
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
@@ -362,6 +362,6 @@ impl goldenscript::Runner for Runner {
     }
 }
 
-rusd_kit::run_dir!("tests/autopilot", Runner::default(), [
+rusd_kit::run_dir!("tests/scripts", Runner::default(), [
     archive bootstrap copies doubted_callers replacement resize unusable_data
 ]);
