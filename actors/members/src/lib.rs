@@ -32,14 +32,12 @@
 
 mod actor;
 mod commands;
-pub mod health;
 mod metrics;
 mod modes;
 mod monitoring;
 mod nospace;
 pub mod participation;
 mod prioritizing;
-pub mod priority;
 mod proposal;
 pub mod reconciler;
 mod report;

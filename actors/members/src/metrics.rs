@@ -1,8 +1,8 @@
 //! The metrics of members, alarms, health and leader priority.
 
-use crate::health::Cause;
 use crate::version::ClusterVersion;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
+use rusd_leadership::health::Cause;
 use rusd_messages::Published;
 use rusd_messages::members::AlarmChange;
 use rusd_messages::metrics::{counter, counters, gauge, gauges};

@@ -2,10 +2,10 @@
 
 use crate::actor::Members;
 use crate::commands::Commands;
-use crate::health::{Cause, Facts, Health};
 use crate::prioritizing::Prioritizing;
 use crate::{metrics, report};
 use actix::{AsyncContext, Context, Handler};
+use rusd_leadership::health::{Cause, Facts, Health};
 use rusd_messages::cells::capabilities::Capability;
 use rusd_messages::cells::outbox::Outbox;
 use rusd_messages::leadership::{HandOver, LeaderCommand};

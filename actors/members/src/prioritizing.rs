@@ -1,9 +1,9 @@
 //! The shell around the core [`Priorities`]: gathers its facts, and performs its effects.
 
 use crate::actor::Members;
-use crate::health::Health;
-use crate::priority::{Facts, Priorities, PriorityConfig};
 use crate::{metrics, report};
+use rusd_leadership::health::Health;
+use rusd_leadership::priority::{Facts, Priorities, PriorityConfig};
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::leadership::Notice;
 use rusd_messages::raft::TransferLeader;

@@ -1,8 +1,8 @@
 //! What operators read in the log about members, alarms and the cluster version.
 
-use crate::health::{Cause, Move, Reason};
 use crate::metrics::{self, kind_name};
 use crate::reconciler::{MembersConfig, TooOld};
+use rusd_leadership::health::{Cause, Move, Reason};
 use rusd_messages::members::AlarmChange;
 use rusd_messages::{MemberId, Published, fatal};
 use tracing::{info, warn};

@@ -1,7 +1,7 @@
 //! The parts of the shell around [`Health`] that are the same in each simulation.
 
-use rusd_members::health::{Effects, Facts, Health};
-use rusd_members::priority::{self, PriorityConfig};
+use rusd_leadership::health::{Effects, Facts, Health};
+use rusd_leadership::priority::{self, PriorityConfig};
 use rusd_messages::cells::peer_health::Reports;
 use rusd_messages::health::Report;
 use rusd_messages::{MemberId, RaftStatus};

@@ -1,6 +1,6 @@
 //! The shutdown's request for a handover: as a message, and through the cell of 1.2.0.
 
-use rusd_members::priority::PriorityConfig;
+use rusd_leadership::priority::PriorityConfig;
 use rusd_members::version::ClusterVersion;
 use rusd_members::{MembersConfig, PriorityLinks, Started};
 use rusd_messages::cells::connections::{Connection, Connections};

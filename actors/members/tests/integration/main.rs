@@ -5,5 +5,4 @@ mod actor;
 mod handover;
 mod nospace;
 mod participation;
-mod priority;
 mod scripts;

@@ -6,7 +6,7 @@
 
 use goldenscript::{Command, Context};
 use rusd_kit::Args;
-use rusd_members::priority::{Facts, Priorities, PriorityConfig};
+use rusd_leadership::priority::{Facts, Priorities, PriorityConfig};
 use rusd_messages::leadership::{LeaderMove, Notice};
 use rusd_messages::{Index, MemberId, Term};
 use std::collections::BTreeMap;
@@ -152,7 +152,7 @@ impl goldenscript::Runner for Runner {
 }
 
 rusd_kit::run_dir!(
-    "tests/priority/scripts",
+    "tests/scripts",
     Runner::default(),
     [the_highest_priority_leads unfit_members_are_skipped an_operator_overrides_priorities transfers_back_off]
 );

@@ -28,7 +28,7 @@ const TRANSFER_SYNCS: u64 = 3;
 
 /// Why leadership moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reason {
+pub enum Reason {
     Shutdown,
     StalledDisk,
     Sick(Cause),
@@ -41,9 +41,9 @@ pub(crate) enum Reason {
 pub struct Move {
     /// The successor. With None, the leader steps down and the others elect one.
     pub target: Option<MemberId>,
-    pub(crate) reason: Reason,
+    pub reason: Reason,
     /// The estimated commit time with this leader, and with the successor.
-    pub(crate) estimates_ms: (Option<u64>, Option<u64>),
+    pub estimates_ms: (Option<u64>, Option<u64>),
 }
 
 impl Move {
@@ -402,7 +402,7 @@ impl Health {
     }
 
     /// The other voters that are not [fit](Self::is_fit).
-    pub(crate) fn unfit(&self) -> Vec<MemberId> {
+    pub fn unfit(&self) -> Vec<MemberId> {
         let voters = self.facts.voters.iter().copied();
         voters
             .filter(|it| *it != self.config.member && !self.is_fit(*it))
