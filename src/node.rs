@@ -43,6 +43,7 @@ use rusd_api::stalls::Stalls;
 use rusd_api::{Api, Context, context};
 use rusd_disk::{DataDir, Disk, DiskError, PromiseMarker, Unstarted};
 use rusd_messages::mvcc::Defragment;
+use rusd_messages::ticker::StartTicking;
 use rusd_messages::{Clock, Dropped, Pending, Port, Proposer, Renewer, Reply, Stop};
 use rusd_net::tls::Connector;
 use rusd_peer::PeerServer;
@@ -105,7 +106,7 @@ impl NodeError {
         let Self::Disk(DiskError::Removed(by)) = self else {
             return false;
         };
-        rusd_members::report_removal(Some(*by));
+        rusd_members::report::removed(Some(*by));
         true
     }
 }
@@ -164,25 +165,27 @@ impl Node {
         let (key, start) = (own.credential.clone(), (own, previous));
         rusd_process::metrics::show(facts, identity.member);
         let (threads, clock) = (Threads::start()?, Clock::start());
-        let participation = supervision::participation(&disk, &requests, clock);
+        let later = supervision::prepare(&actors.members, (&disk, key), &requests, clock);
         let marker = PromiseMarker::open(data_dir, actors.raft.read_lease)?;
         let backup = backup::prepare(backup, &disk, data_dir);
-        let actors = Unlinked::start(actors, auth, (disk, key), &threads, clock, &marker)?;
+        let actors = Unlinked::start(actors, auth, (disk, &later), &threads, clock, &marker)?;
         let backup = backup.start(&actors, &threads, clock)?;
         let monitor = DiskMonitor::start(files, &engines, identity.member, &actors)?;
-        let (ends, exit) = supervision::link(&actors, participation, &requests, &monitor.budget);
-        let handover = supervision::monitor(&actors);
+        let owner = Arc::default();
+        let timers = (&threads.timers, || StartTicking::new(clock, &owner));
+        let (ends, own) = supervision::start(later, &actors, timers, &requests, &monitor.budget);
+        let handover = actors.leadership.hand_over.clone();
         let (tickers, graph) = (actors.tickers(), actors.link()?);
-        let tickers = clock::start_tickers(clock, &tickers);
+        clock::start_tickers(clock, &tickers, &owner);
         rewrite_if(has_grown, &graph);
-        let ticking = (tickers, clock::start(clock, backup.ticks())?);
+        let ticking = (owner, clock::start(clock, backup.ticks())?);
         let stops = backup.with_stops(graph.stops());
         let compactor = graph.compactor.configure.clone();
         let (peers, links, store) = ((peers, listed), (&graph, ends), (data_dir, engines));
         let peering = Peering::start(peers, &requests, start, links, clock, store);
         backup.connect(&peering.peers);
         let beside = (&monitor, &backup);
-        let (api, joined) = api(requests, identity, graph, clock, &peering, beside)?;
+        let api = api(requests, identity, graph, clock, &peering, beside)?;
         let tuner = Tuner::start(api.clone(), compactor, data_dir.store.clone());
         data_dir.share();
         Ok(Self {
@@ -190,9 +193,9 @@ impl Node {
             peers: peering.server(api.clone()),
             compares_at_start: peering.compares_at_start,
             removed: peering.removed,
-            exit: Some(exit),
+            exit: Some(own.exit),
             api,
-            joined: Some(joined),
+            joined: Some(own.joined),
             threads,
             stops,
             handover,
@@ -241,7 +244,7 @@ impl Node {
 
     /// Transfers leadership, if this member leads and there is a successor.
     pub(crate) async fn hand_over(&self) {
-        self.api.context().hand_over_by(&self.handover).await;
+        self.api.context().hand_over(&self.handover).await;
     }
 
     /// What gives it new settings.
@@ -379,7 +382,7 @@ fn rewrite_if(has_grown: bool, graph: &Graph) {
     }
 }
 
-/// The requests over the graph, and when it has joined its cluster.
+/// The requests over the graph.
 fn api(
     parts: RequestParts,
     identity: Identity,
@@ -387,7 +390,7 @@ fn api(
     clock: Clock,
     peering: &Peering,
     (monitor, backup): (&DiskMonitor, &backup::Running),
-) -> Result<(Arc<Api>, Pending<()>), NodeError> {
+) -> Result<Arc<Api>, NodeError> {
     let RequestParts {
         version,
         is_version_given: _,
@@ -448,7 +451,7 @@ fn api(
         .with_usage(usage)
         .with_backup(backup.orders());
     let api = api.with_disk_budget(monitor.budget.clone());
-    Ok((Arc::new(api.with_policies(policies)), graph.joined))
+    Ok(Arc::new(api.with_policies(policies)))
 }
 
 fn watch_ports(hub: rusd_watch::Ports) -> context::WatchPorts {

@@ -13,13 +13,11 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// Ticks of actors that count in tenths of seconds.
 pub const COARSE_TICK: Duration = Duration::from_millis(100);
 
-/// Has the actors tick themselves, until the returned value is dropped.
-pub fn start_tickers(clock: Clock, tickers: &[Port<StartTicking>]) -> Arc<()> {
-    let owner = Arc::default();
+/// Has the actors tick themselves, until `owner` is dropped.
+pub fn start_tickers(clock: Clock, tickers: &[Port<StartTicking>], owner: &Arc<()>) {
     for ticker in tickers {
-        let _stopped = ticker.deliver(StartTicking::new(clock, &owner));
+        let _stopped = ticker.deliver(StartTicking::new(clock, owner));
     }
-    owner
 }
 
 /// Ticks each port at its interval, from one thread, until the returned sender is dropped.

@@ -185,7 +185,7 @@ impl DiskMonitor {
             status: actors.status.clone(),
             views: actors.publications.views.clone(),
             published: actors.publications.published.clone(),
-            raise_alarm: actors.members.ports.raise_alarm.clone(),
+            raise_alarm: actors.members.raise_alarm.clone(),
             last: None,
             connections: actors.connections.clone(),
         };

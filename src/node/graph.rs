@@ -4,22 +4,23 @@
 use super::NodeError;
 use super::auth::{self, AuthParts};
 use super::clock;
-use super::parts::{ActorParts, MembersParts, RaftParts};
+use super::parts::{ActorParts, RaftParts};
+use super::supervision;
 use super::threads::Threads;
 use rusd_api::auth::Credentials;
 use rusd_compactor as compactor;
 use rusd_consistency::{self as consistency, Check, Checker, ConsistencyConfig};
 use rusd_disk::{Disk, PromiseMarker};
+use rusd_leadership as leadership;
 use rusd_lease as lease;
-use rusd_members::{self as members, MembersConfig};
+use rusd_members as members;
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::cells::outbox::Outbox;
 use rusd_messages::consistency::Collect;
 use rusd_messages::members::MembersChanged;
-use rusd_messages::peer_keys::Pinner;
 use rusd_messages::reader::Read;
 use rusd_messages::ticker::StartTicking;
-use rusd_messages::{Clock, Delivery, MemberId, Pending, Port, Proposer, RaftStatus, Reply, Stop};
+use rusd_messages::{Clock, Delivery, MemberId, Port, Proposer, RaftStatus, Stop};
 use rusd_mvcc::{self as mvcc, Publications, readers};
 use rusd_peer::{LeaseTimesLink, snapshot};
 use rusd_process::Pools;
@@ -52,15 +53,14 @@ pub struct Unlinked {
     lease_times: Option<LeaseTimesLink>,
     compactor: compactor::Started,
     consistency: consistency::Started,
-    pub(super) members: members::Started,
+    pub(super) members: members::Ports,
+    pub(super) leadership: leadership::Ports,
     read: Port<Read>,
     pub(super) publications: Publications,
     pub(super) status: Arc<RaftStatus>,
-    request_ids: Arc<RequestIds>,
+    pub(super) request_ids: Arc<RequestIds>,
     pub(super) clock: Clock,
-    joined: Pending<()>,
     pub(super) connections: Arc<Connections>,
-    pub(super) leader_priority: u32,
     pub(super) outbox: Arc<Outbox>,
     snapshot: rusd_snapshot::Started,
     membership: Port<MembersChanged>,
@@ -99,6 +99,8 @@ pub struct Graph {
     pub collections: flume::Receiver<Delivery<Collect>>,
     /// Membership.
     pub members: members::Ports,
+    /// Health, and the changes of leader.
+    pub leadership: leadership::Ports,
     /// The readers.
     pub read: Port<Read>,
     /// What the state machine publishes.
@@ -107,8 +109,6 @@ pub struct Graph {
     pub status: Arc<RaftStatus>,
     /// The header ids of proposals.
     pub request_ids: Arc<RequestIds>,
-    /// Resolves when the member has published itself.
-    pub joined: Pending<()>,
     /// With whom this member is connected.
     pub connections: Arc<Connections>,
     /// Messages for the other members.
@@ -124,7 +124,7 @@ impl Unlinked {
     pub fn start(
         parts: ActorParts,
         auth: AuthParts,
-        (disk, pinner): (Disk, Arc<dyn Pinner>),
+        (disk, later): (Disk, &supervision::Unstarted),
         threads: &Threads,
         clock: Clock,
         marker: &PromiseMarker,
@@ -140,7 +140,7 @@ impl Unlinked {
             lease_handover,
             compactor,
             checks_ms,
-            members,
+            members: _,
         } = parts;
         let (member, incarnation) = (disk.identity.member, disk.incarnation);
         let status = Arc::new(RaftStatus::default());
@@ -154,7 +154,6 @@ impl Unlinked {
         let mvcc = mvcc::start_with(&threads.mvcc, disk.machine, disk.setup, mvcc, auto_defrag)?;
         mvcc.check_memory_with(|| rusd_process::MemoryUse::now().check_running_copy());
         let publications = mvcc.publications.clone();
-        let (joined_reply, joined) = Reply::channel();
         let snapshot = rusd_snapshot::start(&threads.timers, status.clone());
         let (membership, membership_changes) = Port::to_thread("peers_changed", CHANGES_QUEUE);
         let (auth, credentials) = auth.start(&threads.auth);
@@ -164,7 +163,6 @@ impl Unlinked {
         Ok(Self {
             auth,
             credentials,
-            leader_priority: members.leader_priority,
             raft,
             raft_runtime: threads.raft_runtime.clone(),
             mvcc,
@@ -173,17 +171,13 @@ impl Unlinked {
             lease,
             compactor: compactor::start(&threads.timers, compactor, request_ids.clone()),
             consistency: consistency::start(&threads.timers, checker),
-            members: members::start(
-                &threads.timers,
-                members_config(members, member, incarnation, pinner),
-                joined_reply,
-            ),
+            members: later.members.1.clone(),
+            leadership: later.leadership.1.clone(),
             read: readers::spawn_reader_pool(Pools::of_process().readers(reader_threads))?,
             publications,
             status,
             request_ids,
             clock,
-            joined,
             connections,
             outbox: Arc::default(),
             snapshot,
@@ -203,13 +197,12 @@ impl Unlinked {
             self.lease.ticker(),
             self.snapshot.ticker(),
             self.consistency.ticker(),
-            self.members.ticker(),
         ]
     }
 
     fn mvcc_links(&self) -> mvcc::Links {
         let (raft, watch, lease) = (&self.raft.ports, &self.watch.ports, &self.lease.ports);
-        let (compactor, members) = (&self.compactor.ports, &self.members.ports);
+        let (compactor, members) = (&self.compactor.ports, &self.members);
         let consistency = &self.consistency.ports;
         mvcc::Links {
             applied: self.raft.deferring_ports().applied,
@@ -223,6 +216,8 @@ impl Unlinked {
             compaction: compactor.pending.clone(),
             stepped: compactor.stepped.clone(),
             members: vec![
+                // First, so that it has the voters before the members actor reports the join.
+                self.leadership.changed.clone(),
                 members.changed.clone(),
                 consistency.changed.clone(),
                 self.membership.clone(),
@@ -251,11 +246,7 @@ impl Unlinked {
         let consistency = self.consistency.connect(consistency::Links {
             collect,
             raft: self.raft.rulings(),
-            proposer: proposer.clone(),
-        });
-        let members = self.members.connect(members::Links {
             proposer,
-            connections: self.connections.clone(),
         });
         let compactor = self.compactor.connect(compactor::Links {
             propose: raft.propose.clone(),
@@ -271,7 +262,8 @@ impl Unlinked {
             role_changed: vec![
                 lease.role.clone(),
                 compactor.role.clone(),
-                members.role.clone(),
+                self.members.role.clone(),
+                self.leadership.role.clone(),
                 consistency.role.clone(),
             ],
             send_snapshot: snapshot.ports.send.clone(),
@@ -292,12 +284,12 @@ impl Unlinked {
             compactor,
             consistency,
             collections,
-            members,
+            members: self.members,
+            leadership: self.leadership,
             read: self.read,
             publications: self.publications,
             status: self.status,
             request_ids: self.request_ids,
-            joined: self.joined,
             connections: self.connections,
             outbox: self.outbox,
             snapshot,
@@ -315,6 +307,7 @@ impl Graph {
             self.compactor.stop.clone(),
             self.consistency.stop.clone(),
             self.members.stop.clone(),
+            self.leadership.stop.clone(),
             self.raft.stop.clone(),
             // A handover may end after its caller's timeout. The lease timer then still hears of the successor.
             self.lease.stop.clone(),
@@ -392,26 +385,4 @@ fn raft_configs(
         0
     };
     (config, RaftConfig { inline_bytes_max })
-}
-
-fn members_config(
-    parts: MembersParts,
-    member: MemberId,
-    incarnation: Incarnation,
-    pinner: Arc<dyn Pinner>,
-) -> MembersConfig {
-    let MembersParts {
-        name,
-        client_urls,
-        cluster_version,
-        leader_priority: _,
-    } = parts;
-    MembersConfig {
-        member,
-        name,
-        client_urls,
-        incarnation,
-        pinner,
-        cluster_version,
-    }
 }

@@ -159,7 +159,7 @@ impl Peering {
     }
 }
 
-/// Peers that report to the members actor, and poll former peers and send notices for it.
+/// Peers that report to the members actor, poll former peers for it, and carry the notices of the leadership actor.
 fn supervised_peers(
     shared: Shared,
     vetting: Vetting,

@@ -1,17 +1,20 @@
-//! Links the members actor to what it supervises: Raft's admission, the polls of former peers, the exit, the quota,
-//! leader priority and health.
+//! Starts the members actor and the leadership actor, with their links to Raft, the transport and the node.
 
 use super::graph::Unlinked;
-use super::parts::RequestParts;
+use super::parts::{MembersParts, RequestParts};
 use super::peering::dial_timeout;
+use actix_rt::ArbiterHandle;
 use rusd_api::DiskBudget;
 use rusd_disk::Disk;
 use rusd_leadership::priority::PriorityConfig;
+use rusd_leadership::{self as leadership, Leadership};
 use rusd_members::participation::{Participation, ParticipationConfig};
-use rusd_members::{ModeFacts, PriorityLinks, Space, SupervisionLinks};
-use rusd_messages::leadership::{HandOver, Notice};
+use rusd_members::{self as members, Members, MembersConfig, ModeFacts, Space};
+use rusd_messages::leadership::Notice;
 use rusd_messages::participation::{FormerPeer, PeerVerdict};
-use rusd_messages::{Clock, Delivery, MemberId, Pending, Port, Reply};
+use rusd_messages::peer_keys::Pinner;
+use rusd_messages::ticker::StartTicking;
+use rusd_messages::{Clock, Delivery, Mailbox, MemberId, Pending, Port, Proposer, Reply};
 use rusd_peer::{ModeGate, PolicyGate};
 use std::sync::Arc;
 
@@ -33,45 +36,80 @@ pub struct PeerEnds {
     pub notices: (Port<Notice>, flume::Receiver<Delivery<Notice>>),
 }
 
-/// The core, with the peers that the disk knows of.
-pub fn participation(disk: &Disk, requests: &RequestParts, clock: Clock) -> Participation {
+/// The mailboxes and the settings of the two actors. They start after the disk monitor, whose budget one of them reads.
+pub struct Unstarted {
+    pub members: (Mailbox<Members>, members::Ports),
+    pub leadership: (Mailbox<Leadership>, leadership::Ports),
+    config: MembersConfig,
+    participation: Participation,
+    priority: PriorityConfig,
+}
+
+/// The node's ends of the links.
+pub struct NodeEnds {
+    /// Resolves when the member has published itself.
+    pub joined: Pending<()>,
+    /// Resolves when a removed member may exit.
+    pub exit: Pending<()>,
+}
+
+/// Creates the mailboxes, and reads the peers that the disk knows of.
+pub fn prepare(
+    parts: &MembersParts,
+    (disk, pinner): (&Disk, Arc<dyn Pinner>),
+    requests: &RequestParts,
+    clock: Clock,
+) -> Unstarted {
+    let MembersParts {
+        ref name,
+        ref client_urls,
+        cluster_version,
+        leader_priority: priority,
+    } = *parts;
+    let (member, incarnation) = (disk.identity.member, disk.incarnation);
     let stored = disk.machine.members().list().iter();
     let stored = stored.map(|member| MemberId(member.id));
-    let config = ParticipationConfig {
-        member: disk.identity.member,
-        incarnation: disk.incarnation,
+    let known = ParticipationConfig {
+        member,
+        incarnation,
         peers: disk.log.configured_members().chain(stored).collect(),
         former_peers: disk.log.former_peers(),
         timeout_ms: super::millis(dial_timeout(requests)),
     };
-    Participation::new(config, clock.now_ms())
+    let interval_ms = super::millis(requests.limits.election_timeout);
+    Unstarted {
+        members: members::mailbox(),
+        leadership: leadership::mailbox(),
+        config: MembersConfig {
+            member,
+            name: name.clone(),
+            client_urls: client_urls.clone(),
+            incarnation,
+            pinner,
+            cluster_version,
+        },
+        participation: Participation::new(known, clock.now_ms()),
+        priority: PriorityConfig {
+            member,
+            priority,
+            interval_ms,
+        },
+    }
 }
 
-/// Starts the supervision. The second result resolves when a removed member may exit.
-pub fn link(
+/// Starts both actors on `arbiter`.
+pub fn start(
+    later: Unstarted,
     actors: &Unlinked,
-    participation: Participation,
+    (arbiter, ticks): (&ArbiterHandle, impl Fn() -> StartTicking),
     requests: &RequestParts,
     disk: &Arc<DiskBudget>,
-) -> (PeerEnds, Pending<()>) {
+) -> (PeerEnds, NodeEnds) {
+    let (config, participation) = (later.config, later.participation);
     let (poll, polls) = Port::to_thread("poll_former_peer", POLLS_QUEUE);
-    let (removed_reply, removed) = Reply::channel();
-    let (exit_reply, exit) = Reply::channel();
-    let views = actors.publications.views.clone();
-    let (tunable, disk) = (requests.limits.tunable.clone(), disk.clone());
-    let space = move || {
-        let limits = tunable.load();
-        Space {
-            used_bytes: views.peek().sizes().used_bytes(),
-            quota_bytes: limits.quota_bytes,
-            clear_percent: limits.nospace_clear_percent.filter(|_| disk.has_room()),
-        }
-    };
-    let ParticipationConfig {
-        member,
-        incarnation,
-        ..
-    } = *participation.config();
+    let (notices, outgoing) = Port::to_thread("send_notice", NOTICES_QUEUE);
+    let [joined, removed, exit] = [(); 3].map(|()| Reply::channel());
+    let (member, incarnation) = (config.member, config.incarnation);
     let policies = PolicyGate {
         policies: requests.policies.clone(),
         published: actors.publications.published.clone(),
@@ -84,46 +122,72 @@ pub fn link(
         version,
         has_unaware_peer: gate.has_unaware_peer(),
     };
-    let links = SupervisionLinks {
-        raft: actors.raft.rulings(),
-        poll,
-        removed: removed_reply,
-        exit: exit_reply,
-        space: Box::new(space),
-        modes: Box::new(mode_facts),
-    };
     let ends = PeerEnds {
         former: participation.config().former_peers.clone(),
-        notices: prioritize(actors, member, requests),
-        verdicts: actors.members.supervise(participation, links),
+        notices: (actors.leadership.notice.clone(), outgoing),
+        verdicts: actors.members.verdict.clone(),
         polls,
-        removed,
+        removed: removed.1,
         modes,
     };
-    (ends, exit)
-}
-
-fn prioritize(
-    actors: &Unlinked,
-    member: MemberId,
-    requests: &RequestParts,
-) -> (Port<Notice>, flume::Receiver<Delivery<Notice>>) {
-    let (send, outgoing) = Port::to_thread("send_notice", NOTICES_QUEUE);
-    let config = PriorityConfig {
-        member,
-        priority: actors.leader_priority,
-        interval_ms: super::millis(requests.limits.election_timeout),
-    };
-    let links = PriorityLinks {
+    let links = members::Links {
+        proposer: Proposer::new(
+            actors.raft.ports.propose.clone(),
+            actors.request_ids.clone(),
+        ),
+        rulings: actors.raft.rulings(),
+        poll,
+        leadership: actors.leadership.joined.clone(),
+        joined: joined.0,
+        removed: removed.0,
+        exit: exit.0,
         raft: actors.status.clone(),
         connections: actors.connections.clone(),
-        transfer: actors.raft.ports.transfer_leader.clone(),
-        send,
+        space: Box::new(space(actors, requests, disk.clone())),
+        modes: Box::new(mode_facts),
     };
-    (actors.members.prioritize(config, links), outgoing)
+    members::start(
+        later.members.0.ticking(ticks()),
+        arbiter,
+        config,
+        participation,
+        links,
+    );
+    let (mailbox, links) = (
+        later.leadership.0.ticking(ticks()),
+        leadership_links(actors, notices),
+    );
+    leadership::start(mailbox, arbiter, later.priority, links);
+    let (joined, exit) = (joined.1, exit.1);
+    (ends, NodeEnds { joined, exit })
 }
 
-/// Starts the health monitoring, after [`link`]. Returns the port for the shutdown's handover.
-pub(super) fn monitor(actors: &Unlinked) -> Port<HandOver> {
-    (actors.members).monitor_with(actors.outbox.clone(), actors.raft.leader_commands())
+fn space(
+    actors: &Unlinked,
+    requests: &RequestParts,
+    disk: Arc<DiskBudget>,
+) -> impl Fn() -> Space + use<> {
+    let (views, tunable) = (
+        actors.publications.views.clone(),
+        requests.limits.tunable.clone(),
+    );
+    move || {
+        let limits = tunable.load();
+        Space {
+            used_bytes: views.peek().sizes().used_bytes(),
+            quota_bytes: limits.quota_bytes,
+            clear_percent: limits.nospace_clear_percent.filter(|_| disk.has_room()),
+        }
+    }
+}
+
+fn leadership_links(actors: &Unlinked, notices: Port<Notice>) -> leadership::Links {
+    leadership::Links {
+        raft: actors.status.clone(),
+        connections: actors.connections.clone(),
+        outbox: actors.outbox.clone(),
+        transfer: actors.raft.ports.transfer_leader.clone(),
+        commands: actors.raft.leader_commands(),
+        notices,
+    }
 }

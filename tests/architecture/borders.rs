@@ -111,6 +111,7 @@ const BORDERS: &[Border] = &[
         why: "only the node knows concrete actors",
     },
     Border { name: "rusd_members", outside: SERVER, home: WIRING, why: "only the node knows concrete actors" },
+    Border { name: "rusd_leadership", outside: SERVER, home: WIRING, why: "only the node knows concrete actors" },
     Border { name: "rusd_autopilot", outside: SERVER, home: WIRING, why: "only the node knows concrete actors" },
 ];
 

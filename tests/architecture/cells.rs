@@ -15,7 +15,7 @@ const CELLS: &[(&str, &str, &str)] = &[
      "short_of_space appends_paused space snapshot_refused overrun relaying syncs compresses_log peers_short \
       peers_reader"),
     ("actors/messages/src/cells/succession.rs", "Succession",
-     "outpaced leaving successors request handover busy_ms"),
+     "outpaced successors handover busy_ms"),
 ];
 
 /// File, `new field Type::name`, and why a message cannot carry it.

@@ -307,6 +307,12 @@ const ROOMS: &[Room] = &[
         ours_for_tests: &["rusd-kit"],
     },
     Room {
+        name: "rusd-leadership",
+        ours: &["rusd-messages", "rusd-proto"],
+        foreign: &["actix", "prometheus", "tracing"],
+        ours_for_tests: &["rusd-kit"],
+    },
+    Room {
         name: "rusd-autopilot",
         ours: &["rusd-messages", "rusd-proto"],
         foreign: &["actix", "serde", "tracing"],
@@ -477,6 +483,7 @@ const ROOMS: &[Room] = &[
             "rusd-compactor",
             "rusd-consistency",
             "rusd-history",
+            "rusd-leadership",
             "rusd-lease",
             "rusd-members",
             "rusd-messages",

@@ -145,7 +145,7 @@ impl Priorities {
     }
 
     /// Whether nothing waits for a tick.
-    pub fn is_settled(&self, moved: Option<LeaderMove>) -> bool {
+    pub(crate) fn is_settled(&self, moved: Option<LeaderMove>) -> bool {
         self.config.priority == 0
             && moved.is_none_or(|it| self.now_ms >= self.after(it.at_ms, HOLD_REPEATS))
     }

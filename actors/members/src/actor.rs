@@ -1,196 +1,164 @@
-//! The shell: messages in, proposals out.
+//! The shell: passes messages and published facts to the core, and performs its effects.
 
-mod ticking;
-
-use crate::monitoring::Monitoring;
-use crate::prioritizing::Prioritizing;
-use crate::proposal::Proposal;
-use crate::reconciler::{MembersConfig, Reconciler};
-use crate::start::Links;
-use crate::supervision::Supervision;
-use crate::waiting::Waiting;
-use crate::{metrics, report};
-use actix::{Actor, ActorContext, Context, Handler};
+use crate::core::{Core, Effect, Facts, Purpose};
+use crate::modes::ModeFacts;
+use crate::nospace::Space;
+use crate::{metrics, participation, report};
+use actix::{Actor, ActorContext, Context};
+use rusd_messages::cells::connections::Connections;
+use rusd_messages::leadership::Joined;
 use rusd_messages::members::{MembersChanged, RaiseAlarm};
-use rusd_messages::participation::PeerVerdict;
-use rusd_messages::ticker::Ticker;
-use rusd_messages::{Pending, Published, Reply, RoleChanged, Stop, Term, receive};
+use rusd_messages::participation::{FormerPeer, PeerVerdict, Ruling, Verdict};
+use rusd_messages::ticker::{Ticker, Ticking};
+use rusd_messages::{Pending, Port, Proposer, RaftStatus, Reply, RoleChanged, Stop, receive};
 use rusd_proto::ApplyResult;
 use std::sync::Arc;
 
+/// What the members actor sends to and reads.
+pub struct Links {
+    /// Takes its proposals to the log.
+    pub proposer: Proposer,
+    /// Raft.
+    pub rulings: Port<Ruling>,
+    /// The transport, which answers each poll with a [`PeerVerdict`].
+    pub poll: Port<FormerPeer>,
+    /// The leadership actor.
+    pub leadership: Port<Joined>,
+    /// Answered once this member has published itself through the log, and so can serve.
+    pub joined: Reply<()>,
+    /// Answered when this member learns of its removal, and must stop serving clients.
+    pub removed: Reply<()>,
+    /// Answered after that, when the process may exit.
+    pub exit: Reply<()>,
+    /// What Raft publishes.
+    pub raft: Arc<RaftStatus>,
+    /// The connected peers, and their versions.
+    pub connections: Arc<Connections>,
+    /// Reads the published size of the store. It must not block.
+    pub space: Box<dyn Fn() -> Space + Send>,
+    /// Reads the published apply modes. It must not block.
+    pub modes: Box<dyn Fn() -> ModeFacts + Send>,
+}
+
 /// The actor.
-pub(crate) struct Members {
+pub struct Members {
     ticker: Ticker,
-    config: MembersConfig,
-    reconciler: Reconciler,
-    waiting: Waiting,
-    /// What the replicated state says.
-    published: Arc<Published>,
-    links: Option<Links>,
-    /// The term that this member knows of, for what only its leader proposes.
-    term: Term,
+    core: Core,
+    links: Links,
     /// One for each subject, and those that a change of leader has left uncertain, until they are timed out.
-    proposed: Vec<(Proposal, Pending<ApplyResult>)>,
-    joined: Option<Reply<()>>,
-    pub(crate) supervision: Option<Supervision>,
-    pub(crate) prioritizing: Option<Prioritizing>,
-    pub(crate) monitoring: Option<Monitoring>,
+    proposed: Vec<(Purpose, Pending<ApplyResult>)>,
 }
 
 impl Actor for Members {
     type Context = Context<Self>;
 }
 
-pub(crate) struct Connect(pub(crate) Links);
-
-impl actix::Message for Connect {
-    type Result = ();
-}
-
-impl Handler<Connect> for Members {
-    type Result = ();
-
-    fn handle(&mut self, Connect(links): Connect, _: &mut Context<Self>) {
-        self.links = Some(links);
-    }
+fn answer(reply: &mut Reply<()>) {
+    std::mem::replace(reply, Reply::ignored()).send(());
 }
 
 impl Members {
-    /// An actor that is not connected.
-    pub(crate) fn new(config: MembersConfig, joined: Reply<()>) -> Self {
+    pub(crate) fn new(core: Core, links: Links) -> Self {
         Self {
             ticker: Ticker::default(),
-            reconciler: Reconciler::new(config.clone()),
-            waiting: Waiting::new(config.member),
-            config,
-            published: Arc::default(),
-            links: None,
-            term: Term::default(),
+            core,
+            links,
             proposed: Vec::new(),
-            joined: Some(joined),
-            supervision: None,
-            prioritizing: None,
-            monitoring: None,
         }
     }
 
-    /// After every message: looks how proposals ended, and makes new ones.
-    fn turn(&mut self) {
-        self.collect_answers();
-        let may_serve = self.supervision.as_mut().is_none_or(Supervision::turn);
-        if may_serve && self.reconciler.just_joined() {
-            report::joined(&self.config);
-            if let Some(joined) = self.joined.take() {
-                joined.send(());
-            }
+    fn facts(&self) -> Facts {
+        Facts {
+            connections: self.links.connections.all(),
+            modes: (self.links.modes)(),
+            space: (self.links.space)(),
+            was_admitted: self.links.raft.vetted.read(|it| it.was_admitted),
         }
-        self.propose();
     }
 
-    fn collect_answers(&mut self) {
-        let reconciler = &mut self.reconciler;
-        self.proposed.retain_mut(|(proposal, pending)| {
-            let Some(answer) = pending.now() else {
-                return true;
+    /// Passes an input and the outcomes of proposals to the core, and performs its effects.
+    fn turn(&mut self, input: impl FnOnce(&mut Core)) {
+        input(&mut self.core);
+        self.proposed.retain_mut(|(purpose, pending)| {
+            let error = match pending.now() {
+                None => return true,
+                Some(Ok(applied)) => applied.err().map(|it| it.to_string()),
+                Some(Err(dropped)) => Some(dropped.to_string()),
             };
-            match answer {
-                Ok(Ok(_)) => {
-                    reconciler.finished(proposal, true);
-                }
-                Ok(Err(error)) => failed(reconciler, proposal, &error),
-                Err(dropped) => failed(reconciler, proposal, &dropped),
-            }
+            self.core.finished(purpose, error);
             false
         });
+        for effect in self.core.effects() {
+            self.perform(effect);
+        }
     }
 
-    fn propose(&mut self) {
-        let Some(Links { proposer, .. }) = &self.links else {
-            return;
-        };
-        for proposal in self.reconciler.proposals() {
-            tracing::debug!(?proposal, "proposing a cluster state change");
-            let request = self.reconciler.request(&proposal);
-            let proposed = match proposal {
-                // The leader's business.
-                Proposal::Version(_) | Proposal::EndDowngrade => {
-                    proposer.propose_in(self.term, request)
+    fn perform(&mut self, effect: Effect) {
+        let links = &mut self.links;
+        match effect {
+            Effect::Propose(purpose, request, term) => {
+                let proposed = match term {
+                    Some(term) => links.proposer.propose_in(term, *request),
+                    None => links.proposer.propose(*request),
+                };
+                match proposed {
+                    Ok(pending) => self.proposed.push((purpose, pending)),
+                    Err(error) => self.core.finished(&purpose, Some(error.to_string())),
                 }
-                Proposal::Publish | Proposal::Alarm(_) => proposer.propose(request),
-            };
-            match proposed {
-                Ok(pending) => self.proposed.push((proposal, pending)),
-                Err(error) => failed(&mut self.reconciler, &proposal, &error),
             }
-        }
-    }
-
-    /// Looks with whom this member is connected.
-    fn look_around(&mut self) {
-        let Some(Links { connections, .. }) = &self.links else {
-            return;
-        };
-        let connections = connections.all().into_iter();
-        let versions =
-            connections.filter_map(|(id, connection)| Some((id, connection.version.parse().ok()?)));
-        self.reconciler.connected(versions.collect());
-    }
-
-    fn changed(&mut self, MembersChanged { published, alarms }: MembersChanged) {
-        metrics::show(&self.published, &published);
-        report::changes(&self.published, &published);
-        for change in &alarms {
-            metrics::alarm(change, &published);
-            report::alarm(change);
-        }
-        self.published = published.clone();
-        self.waiting.published(&published);
-        if let Some(supervision) = &mut self.supervision {
-            let raft = self.prioritizing.as_ref().map(|it| &it.links.raft);
-            if raft.is_some_and(|it| it.vetted.read(|it| it.was_admitted)) {
-                supervision.participation.expect_foreign_starts();
+            Effect::Joined => {
+                let _stopped = links.leadership.deliver(Joined);
+                answer(&mut links.joined);
             }
-            supervision.participation.changed(published.clone());
-        }
-        if let Err(too_old) = self.reconciler.changed(published) {
-            report::refuse(too_old);
+            Effect::Participate(participation::Effect::Rule(ruling)) => {
+                let _stopped = links.rulings.deliver(ruling);
+            }
+            Effect::Participate(participation::Effect::Poll(former)) => {
+                let (peer, verdict) = (former.id, Verdict::NoObjection);
+                if links.poll.tell(former).is_err() {
+                    self.core.participation.heard(PeerVerdict { peer, verdict });
+                }
+            }
+            Effect::Participate(participation::Effect::Removed(by)) => {
+                report::removed(by);
+                answer(&mut links.removed);
+            }
+            Effect::Participate(participation::Effect::Exit) => answer(&mut links.exit),
         }
     }
 }
 
-fn failed(reconciler: &mut Reconciler, proposal: &Proposal, error: &dyn std::fmt::Display) {
-    if reconciler.finished(proposal, false) {
-        let error = error.to_string();
-        tracing::warn!(
-            ?proposal,
-            error,
-            "failed to propose a cluster state change; retrying"
-        );
+impl Ticking for Members {
+    fn ticker(&mut self) -> &mut Ticker {
+        &mut self.ticker
+    }
+
+    fn tick(&mut self, now_ms: u64, _: &mut Context<Self>) {
+        let facts = self.facts();
+        self.turn(|core| core.tick(now_ms, &facts));
+    }
+
+    fn next_tick_ms(&self) -> Option<u64> {
+        (!self.proposed.is_empty() || !self.core.is_settled()).then_some(0)
+    }
+
+    /// A start waits for the first proposal.
+    fn period_ms(&self) -> u64 {
+        if self.core.has_joined() { 50 } else { 10 }
     }
 }
 
 receive! { ticking Members:
-    MembersChanged => |members, changed, context| {
-        members.changed(changed);
-        members.turn();
+    MembersChanged => |actor, changed, context| {
+        metrics::show(actor.core.published(), &changed.published);
+        changed.alarms.iter().for_each(|it| metrics::alarm(it, &changed.published));
+        let facts = actor.facts();
+        actor.turn(|core| core.changed(changed, &facts));
     };
-    RaiseAlarm => |members, raise, context| {
-        members.reconciler.raise(raise.alarm);
-        members.waiting.wait(raise.alarm, raise.reply, &members.published);
-        members.turn();
-    };
-    PeerVerdict => |members, verdict, context| {
-        if let Some(supervision) = &mut members.supervision {
-            supervision.participation.heard(verdict);
-        }
-        members.turn();
-    };
-    RoleChanged => |members, changed, context| {
-        members.term = changed.term;
-        members.reconciler.role(&changed);
-        members.turn();
-    };
-    Stop => |members, stop, context| {
+    RaiseAlarm => |actor, raise, context| actor.turn(|core| core.raise(raise));
+    PeerVerdict => |actor, verdict, context| actor.turn(|core| core.participation.heard(verdict));
+    RoleChanged => |actor, changed, context| actor.turn(|core| core.role(&changed));
+    Stop => |actor, stop, context| {
         stop.reply.send(());
         context.stop();
     };

@@ -1,12 +1,12 @@
-//! The metrics of members, alarms, health and leader priority.
+//! The metrics of alarms and the cluster version.
 
+use crate::report::kind_name;
 use crate::version::ClusterVersion;
-use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
-use rusd_leadership::health::Cause;
+use prometheus::IntGaugeVec;
 use rusd_messages::Published;
 use rusd_messages::members::AlarmChange;
-use rusd_messages::metrics::{counter, counters, gauge, gauges};
-use rusd_proto::etcdserverpb::{AlarmMember, AlarmType, Member};
+use rusd_messages::metrics::gauges;
+use rusd_proto::etcdserverpb::Member;
 use std::sync::LazyLock;
 
 static CLUSTER_VERSION: LazyLock<IntGaugeVec> = LazyLock::new(|| {
@@ -26,67 +26,10 @@ static ALARMS: LazyLock<IntGaugeVec> = LazyLock::new(|| {
     )
 });
 
-static PRIORITY: LazyLock<IntGauge> = LazyLock::new(|| {
-    gauge(
-        "rusd_server_leader_priority",
-        "The --leader-priority of this member.",
-    )
-});
-
-static PRIORITY_TRANSFERS: LazyLock<IntCounter> = LazyLock::new(|| {
-    counter(
-        "rusd_server_leader_priority_transfers_total",
-        "Leadership transfers that this member has started to a member with a higher priority.",
-    )
-});
-
-static SICK: LazyLock<IntGaugeVec> = LazyLock::new(|| {
-    gauges(
-        "rusd_member_sick",
-        "1 while this member is sick for the cause.",
-        &["cause"],
-    )
-});
-
-static SICK_TRANSFERS: LazyLock<IntCounterVec> = LazyLock::new(|| {
-    counters(
-        "rusd_server_sick_leader_transfers_total",
-        "Leadership transfers that this member has started because it was sick.",
-        &["cause"],
-    )
-});
-
-pub(crate) fn sick(cause: Cause, is_sick: bool) {
-    SICK.with_label_values(&[cause.name()]).set(is_sick.into());
-}
-
-pub(crate) fn sick_transfer(cause: Cause) {
-    SICK_TRANSFERS.with_label_values(&[cause.name()]).inc();
-}
-
-pub(crate) fn priority(priority: u32) {
-    PRIORITY.set(priority.into());
-}
-
-pub(crate) fn priority_transfer() {
-    PRIORITY_TRANSFERS.inc();
-}
-
 /// Makes them visible from the start.
 pub(crate) fn init() {
     LazyLock::force(&CLUSTER_VERSION);
     LazyLock::force(&ALARMS);
-    LazyLock::force(&PRIORITY);
-    LazyLock::force(&PRIORITY_TRANSFERS);
-    for cause in Cause::ALL {
-        sick(cause, false);
-        SICK_TRANSFERS.with_label_values(&[cause.name()]);
-    }
-}
-
-/// The name of an alarm's kind, as etcd prints it.
-pub(crate) fn kind_name(alarm: &AlarmMember) -> &'static str {
-    AlarmType::try_from(alarm.alarm).map_or("unknown", |kind| kind.as_str_name())
 }
 
 /// Shows what is published now instead of what was before.
@@ -123,6 +66,7 @@ fn show_version(version: Option<&str>, value: i64) {
 mod tests {
     use super::*;
     use prometheus::core::Collector;
+    use rusd_proto::etcdserverpb::{AlarmMember, AlarmType};
 
     #[test]
     fn alarms_of_invented_ids_leave_no_series_behind() {

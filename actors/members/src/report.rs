@@ -1,11 +1,9 @@
 //! What operators read in the log about members, alarms and the cluster version.
 
-use crate::metrics::{self, kind_name};
 use crate::reconciler::{MembersConfig, TooOld};
-use rusd_leadership::health::{Cause, Move, Reason};
 use rusd_messages::members::AlarmChange;
 use rusd_messages::{MemberId, Published, fatal};
-use tracing::{info, warn};
+use rusd_proto::etcdserverpb::{AlarmMember, AlarmType};
 
 /// The replicated state says `now` what it did not say `before`.
 pub(crate) fn changes(before: &Published, now: &Published) {
@@ -25,6 +23,11 @@ pub(crate) fn changes(before: &Published, now: &Published) {
     if before.downgrade_target.is_some() && now.downgrade_target.is_none() {
         tracing::info!("cluster downgrade is no longer in progress");
     }
+}
+
+/// The name of an alarm's kind, as etcd prints it.
+pub(crate) fn kind_name(alarm: &AlarmMember) -> &'static str {
+    AlarmType::try_from(alarm.alarm).map_or("unknown", |kind| kind.as_str_name())
 }
 
 /// An alarm was raised or disarmed.
@@ -102,39 +105,6 @@ pub(crate) fn refuse(TooOld { cluster, member }: TooOld) -> ! {
          start it as version {cluster} or later"
     );
     fatal("joining the cluster", &error)
-}
-
-/// Logs and counts a decision to give up leadership. An unknown estimate is left out.
-pub(crate) fn leader_move(decided: &Move) {
-    let (target, cause) = (decided.target.map(tracing::field::display), decided.cause());
-    let (commit_ms, successor_commit_ms) = decided.estimates_ms;
-    let action = match target {
-        Some(_) => "transferring leadership",
-        None => "stepping down as leader",
-    };
-    let healthy = |why| {
-        info!(
-            target,
-            cause, commit_ms, successor_commit_ms, "{action} {why}"
-        )
-    };
-    let sick = |counted| {
-        metrics::sick_transfer(counted);
-        warn!(
-            target,
-            cause, commit_ms, successor_commit_ms, "{action} because this member is sick"
-        );
-    };
-    match decided.reason {
-        Reason::Sick(cause) => sick(cause),
-        Reason::StalledDisk => sick(Cause::SlowDisk),
-        Reason::Shutdown => healthy("before the shutdown"),
-        Reason::Distance => healthy("to a member that is closer to a quorum"),
-        Reason::Priority => {
-            metrics::priority_transfer();
-            healthy("to a member with a higher priority");
-        }
-    }
 }
 
 #[cfg(test)]

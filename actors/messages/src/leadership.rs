@@ -3,7 +3,7 @@
 use crate::{Index, MemberId, Reply, Term};
 use rusd_proto::EtcdError;
 
-/// From the members actor to Raft.
+/// From the leadership actor to Raft.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaderCommand {
     /// Step down at the next heartbeat, if this member still leads in that term.
@@ -12,7 +12,7 @@ pub enum LeaderCommand {
     Successors(Vec<MemberId>),
 }
 
-/// From the shutdown to the members actor: hand leadership to the best successor.
+/// From the shutdown to the leadership actor: hand leadership to the best successor.
 #[derive(Debug)]
 pub struct HandOver {
     /// It is dropped if there is no successor. The caller needs a timeout of its own.
@@ -25,6 +25,10 @@ impl HandOver {
         Self { reply }
     }
 }
+
+/// From the members actor to the leadership actor, once: this member has published itself through the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Joined;
 
 /// A message to the leader for `--leader-priority`. It may be lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

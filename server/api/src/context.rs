@@ -245,16 +245,8 @@ impl Context {
     }
 
     /// Transfers leadership, if this member leads and there is a successor.
-    pub async fn hand_over(&self) {
-        let request = |reply| self.raft.succession.request_handover(reply);
-        Cluster::of(self).hand_over(request).await;
-    }
-
-    /// The same by a message to the members actor. A `Context` is released, and cannot gain that port.
-    pub async fn hand_over_by(&self, members: &Port<HandOver>) {
-        // A refused message drops its reply, as does an actor that finds no successor.
-        let request = |reply| drop(members.tell(HandOver::new(reply)));
-        Cluster::of(self).hand_over(request).await;
+    pub async fn hand_over(&self, leadership: &Port<HandOver>) {
+        Cluster::of(self).hand_over(leadership).await;
     }
 
     /// Whether a downgrade is in progress, read linearizably.

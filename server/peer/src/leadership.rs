@@ -1,4 +1,4 @@
-//! Carries the notices of `--leader-priority` between the members actors of a follower and its leader.
+//! Carries the notices of `--leader-priority` between the leadership actors of a follower and its leader.
 
 use super::handshake::{Refusal, refusal};
 use super::peers::Peers;
@@ -64,7 +64,7 @@ pub async fn send_notices(peers: Arc<Peers>, notices: flume::Receiver<Delivery<N
     }
 }
 
-/// Passes a peer's notice to the members actor.
+/// Passes a peer's notice to the leadership actor.
 pub(super) fn receive(peers: &Peers, peer: MemberId, body: Bytes) -> Answer {
     let body = Body::decode(body).map_err(|_| BAD_NOTICE)?;
     let kind = match body.is_hold {

@@ -267,6 +267,7 @@ pub(super) const ROOMS: &[Room] = &[
             "rusd-etcd-files",
             "rusd-held-files",
             "rusd-json",
+            "rusd-leadership",
             "rusd-lease",
             "rusd-members",
             "rusd-messages",

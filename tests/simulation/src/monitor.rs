@@ -6,7 +6,7 @@ use rusd_messages::cells::peer_health::Reports;
 use rusd_messages::health::Report;
 use rusd_messages::{MemberId, RaftStatus};
 
-/// The members actor ticks at least at each multiple of this time.
+/// The leadership actor ticks at least at each multiple of this time.
 const ROUND_MS: u64 = 1_000;
 /// A report after such a gap wakes the actor.
 const GAP_MS: u64 = 2_000;

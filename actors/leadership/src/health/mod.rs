@@ -24,7 +24,7 @@ mod tests;
 mod trips;
 
 pub use placement::Move;
-pub use placement::Reason;
+pub(crate) use placement::Reason;
 
 use crate::priority::{self, PriorityConfig};
 use rusd_messages::MemberId;
@@ -48,7 +48,7 @@ const SAMPLE_MS: u64 = 250;
 
 /// Why a member is sick, the most serious first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
+pub(crate) enum Cause {
     MissingFiles,
     FullDisk,
     BrokenLink,
@@ -58,7 +58,7 @@ pub enum Cause {
 }
 
 impl Cause {
-    pub const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 6] = [
         Self::MissingFiles,
         Self::FullDisk,
         Self::BrokenLink,
@@ -68,7 +68,7 @@ impl Cause {
     ];
 
     /// Its name in metrics and in the log.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::MissingFiles => "missing_files",
             Self::FullDisk => "full_disk",
@@ -146,6 +146,10 @@ pub struct Health {
 }
 
 impl Facts {
+    pub(crate) fn is_connected(&self, id: MemberId) -> bool {
+        self.reporting.contains(&id) || self.legacy.contains(&id)
+    }
+
     fn report(&self, peer: MemberId) -> Option<&Report> {
         self.reports.get(&peer).map(|it| &it.1)
     }
@@ -291,7 +295,7 @@ impl Health {
     }
 
     /// Whether this member is sick for a cause.
-    pub fn has(&self, cause: Cause) -> bool {
+    pub(crate) fn has(&self, cause: Cause) -> bool {
         match cause {
             Cause::MissingFiles => self.facts.lacks_files,
             Cause::FullDisk => self.facts.is_short,
@@ -303,7 +307,7 @@ impl Health {
     }
 
     /// The evidence for a cause that it has, and the remedy.
-    pub fn explain(&self, cause: Cause) -> String {
+    pub(crate) fn explain(&self, cause: Cause) -> String {
         match cause {
             Cause::MissingFiles => "its files were deleted, moved or replaced".into(),
             Cause::FullDisk => {
@@ -336,7 +340,7 @@ impl Health {
     }
 
     /// Whether each peer with a current report is short of space. One that lacks files counts as silent.
-    pub fn peers_short(&self) -> BTreeMap<MemberId, bool> {
+    pub(crate) fn peers_short(&self) -> BTreeMap<MemberId, bool> {
         let reports = self.facts.reports.iter();
         reports
             .filter(|(_, (_, it))| it.condition.is_short || !it.condition.is_paused)
@@ -345,7 +349,7 @@ impl Health {
     }
 
     /// The voters with which this member needs a link before it is first ready.
-    pub fn awaited(&self) -> &[MemberId] {
+    pub(crate) fn awaited(&self) -> &[MemberId] {
         self.readiness.awaited()
     }
 }

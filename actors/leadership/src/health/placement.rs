@@ -28,7 +28,7 @@ const TRANSFER_SYNCS: u64 = 3;
 
 /// Why leadership moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reason {
+pub(crate) enum Reason {
     Shutdown,
     StalledDisk,
     Sick(Cause),
@@ -41,9 +41,9 @@ pub enum Reason {
 pub struct Move {
     /// The successor. With None, the leader steps down and the others elect one.
     pub target: Option<MemberId>,
-    pub reason: Reason,
+    pub(crate) reason: Reason,
     /// The estimated commit time with this leader, and with the successor.
-    pub estimates_ms: (Option<u64>, Option<u64>),
+    pub(crate) estimates_ms: (Option<u64>, Option<u64>),
 }
 
 impl Move {
@@ -199,7 +199,7 @@ impl Health {
         if let Some(failed) = failed.filter(|it| hinders(it) && self.now_ms < it.retry_ms)
             && failed.term == facts.raft.term
             && failed.target.is_some_and(|it| {
-                self.is_connected(it) && self.has_quorum(it, |it| self.is_timely_peer(it))
+                self.facts.is_connected(it) && self.has_quorum(it, |it| self.is_timely_peer(it))
             })
         {
             return Some(self.move_to(None, failed.reason));
@@ -221,10 +221,6 @@ impl Health {
 
     fn leads(&self) -> bool {
         self.facts.raft.leader == Some(self.config.member)
-    }
-
-    fn is_connected(&self, id: MemberId) -> bool {
-        self.facts.reporting.contains(&id) || self.facts.legacy.contains(&id)
     }
 
     fn write_age_ms(&self) -> u64 {
@@ -292,7 +288,7 @@ impl Health {
         let can_take_over =
             || self.is_able(id) && self.has_quorum(id, |it| self.is_timely_peer(it));
         match (reason, report) {
-            (Reason::Shutdown, _) => self.is_connected(id),
+            (Reason::Shutdown, _) => self.facts.is_connected(id),
             // This leader has no fault, so its own vote counts. Two voters could not follow priorities otherwise.
             (Reason::Priority, _) => {
                 let sync_ms = report.and_then(|it| it.sync_ms);
@@ -402,7 +398,7 @@ impl Health {
     }
 
     /// The other voters that are not [fit](Self::is_fit).
-    pub fn unfit(&self) -> Vec<MemberId> {
+    pub(crate) fn unfit(&self) -> Vec<MemberId> {
         let voters = self.facts.voters.iter().copied();
         voters
             .filter(|it| *it != self.config.member && !self.is_fit(*it))

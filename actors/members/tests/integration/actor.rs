@@ -5,7 +5,8 @@
 use prost::Message;
 use rusd_members::participation::{Participation, ParticipationConfig};
 use rusd_members::version::ClusterVersion;
-use rusd_members::{Links, MembersConfig, Ports, Space, SupervisionLinks};
+use rusd_members::{Links, MembersConfig, Ports, Space};
+use rusd_messages::leadership::Joined;
 use rusd_messages::members::{AlarmChange, MembersChanged, RaiseAlarm};
 use rusd_messages::participation::{PeerVerdict, Ruling, Verdict};
 use rusd_messages::raft::Propose;
@@ -24,7 +25,7 @@ struct World {
     ports: Ports,
     raft: Probe<Propose>,
     joined: Pending<()>,
-    verdicts: Port<PeerVerdict>,
+    leadership: Probe<Joined>,
     rulings: Probe<Ruling>,
     removed: Pending<()>,
     exit: Pending<()>,
@@ -64,8 +65,14 @@ fn with_supervised(
         };
         let (rule, rulings) = Port::probe(10);
         let ((tell_removed, removed), (tell_exit, exit)) = (Reply::channel(), Reply::channel());
-        let links = SupervisionLinks {
-            raft: rule,
+        let (tell_leadership, leadership) = Port::probe(1);
+        let links = Links {
+            proposer,
+            leadership: tell_leadership,
+            joined: reply,
+            raft: Arc::default(),
+            connections: Arc::default(),
+            rulings: rule,
             poll: Port::probe(1).0,
             removed: tell_removed,
             exit: tell_exit,
@@ -80,17 +87,13 @@ fn with_supervised(
                 has_unaware_peer: false,
             }),
         };
-        let started = rusd_members::start(&arbiter.handle(), config, reply);
-        let verdicts = started.supervise(Participation::new(known, 0), links);
-        let ports = started.connect(Links {
-            proposer,
-            connections: Arc::default(),
-        });
+        let ((mailbox, ports), core) = (rusd_members::mailbox(), Participation::new(known, 0));
+        rusd_members::start(mailbox, &arbiter.handle(), config, core, links);
         let world = World {
             ports,
             raft,
             joined,
-            verdicts,
+            leadership,
             rulings,
             removed,
             exit,
@@ -188,12 +191,13 @@ fn o_13_o_24_a_member_joins_once_it_is_published_and_the_cluster_has_a_version()
                 .ver,
             "3.7.0"
         );
-        assert_eq!(world.joined.now(), None);
+        assert_eq!((world.joined.now(), world.leadership.next()), (None, None));
         publish.reply.send(Ok(ApplyReply::Done));
         version.reply.send(Ok(ApplyReply::Done));
         // No tick is needed: the change itself shows it.
         world.changed("n1", Some("3.7.0"), &[]);
         assert_eq!(world.joined.wait(), Ok(()));
+        assert_eq!(world.leadership.all(), [Joined]);
     });
 }
 
@@ -254,7 +258,11 @@ fn pr_07_a_peer_that_reports_the_removal_stops_raft_then_clients_then_the_proces
         world.lead();
         world.proposed().1.reply.send(Ok(ApplyReply::Done));
         let (peer, verdict) = (MemberId(0xb), Verdict::Removed);
-        world.verdicts.tell(PeerVerdict { peer, verdict }).unwrap();
+        world
+            .ports
+            .verdict
+            .tell(PeerVerdict { peer, verdict })
+            .unwrap();
         assert_eq!(world.rulings.wait(PATIENCE), Some(Ruling::RemovedBy(peer)));
         assert_eq!(world.exit.now(), None);
         world.tick(1_000);

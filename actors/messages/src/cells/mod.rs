@@ -4,16 +4,16 @@
 //! |---|---|---|
 //! | [`raft_status`] | Raft, and those that its fields name | handlers, health, metrics |
 //! | [`apply_load`], a part of it | state machine | the write scheduler |
-//! | [`succession`], a part of it | Raft, members | Raft, members, lease timer, automatic membership |
+//! | [`succession`], a part of it | Raft | Raft, leadership, lease timer, automatic membership |
 //! | [`vetted`], a part of it | Raft | the connections to other members, members |
 //! | [`published`] | state machine | handlers, members |
 //! | [`live_leases`] | state machine, lease timer and handlers: see its own page | all three |
 //! | [`simple_tokens`] | state machine; handlers note each use | handlers |
 //! | [`watch_demand`] | watch hub (what it wants), state machine (the published revision) | each the other's part |
 //! | [`sink`] | watch hub | one gRPC stream |
-//! | [`outbox`] | Raft, members | the connections to other members |
-//! | [`connections`] | the connections to other members | handlers, members, Raft |
-//! | [`peer_health`], a part of it | the same connections, members | members, handlers |
+//! | [`outbox`] | Raft, leadership | the connections to other members |
+//! | [`connections`] | the connections to other members | handlers, members, leadership, Raft |
+//! | [`peer_health`], a part of it | the same connections, leadership | leadership, handlers |
 //!
 //! A [`moment`] is a part of such a cell, or one by itself. [`capabilities`] are a part of the connections.
 //! A [`key_set`] and the [`history_holds`] are parts of [`watch_demand`].

@@ -1,4 +1,4 @@
-//! The health of the peers. The transport writes their reports, and the members actor its conclusions.
+//! The health of the peers. The transport writes their reports, and the leadership actor its conclusions.
 
 use crate::health::Report;
 use crate::{Clock, MemberId};

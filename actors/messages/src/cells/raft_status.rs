@@ -43,7 +43,7 @@ pub struct RaftStatus {
     /// Whether the member has begun to shut down. Writer: the server.
     is_stopping: AtomicBool,
     /// The last `MoveLeader` request. Writer: its handler.
-    /// It is no message, because the members actor must see it no later than the new term, or it bids to lead again.
+    /// It is no message, because the leadership actor must see it no later than the new term, or it bids again.
     leader_move: Mutex<Option<LeaderMove>>,
     /// Writer: the node, once.
     joined: OnceLock<Index>,
@@ -65,7 +65,7 @@ pub struct RaftStatus {
     pub lease_expiry: Moment,
     /// What becomes of committed entries. Writer: the state machine.
     pub apply_load: ApplyLoad,
-    /// The facts around a voluntary change of leader. Writer: Raft and the members actor, as each field says.
+    /// The facts around a voluntary change of leader. Writer: Raft.
     pub succession: Succession,
     /// The decisions about copies and forks. Writer: Raft.
     pub vetted: Vetted,

@@ -1,28 +1,21 @@
-//! The facts around a voluntary change of leader. The members actor decides, and Raft acts.
+//! The facts around a voluntary change of leader. The leadership actor decides, and Raft acts.
 //!
-//! Their commands are [messages](crate::leadership). `leaving` and `request` are the fallback for a program
-//! that does not link the port of `HandOver`.
+//! Their commands are [messages](crate::leadership).
 
 use super::peer_health::MemberList;
 use super::vitals::Flag;
-use crate::{Index, Reply, Term};
-use rusd_proto::EtcdError;
+use crate::{Index, Term};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-
-type Outcome = Reply<Result<(), EtcdError>>;
 
 /// See the module.
 #[derive(Debug, Default)]
 pub struct Succession {
     /// This leader's write is stalled, while a quorum of the others syncs in time. Writer: Raft.
     pub outpaced: Flag,
-    /// A request of [`request_handover`](Self::request_handover) is waiting.
-    pub leaving: Flag,
     /// Who should take over from this leader, the best last. Writer: Raft, at each `LeaderCommand::Successors`.
     /// Automatic membership reads it too.
     pub successors: MemberList,
-    request: Mutex<Option<Outcome>>,
     /// Writer: Raft. It is no message, because it belongs to a `RoleChanged`, which is released and cannot grow.
     handover: Mutex<(Term, Index)>,
     /// Writer: Raft.
@@ -34,18 +27,6 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Succession {
-    /// Has the effect of [`HandOver`](crate::leadership::HandOver).
-    pub fn request_handover(&self, reply: Outcome) {
-        *locked(&self.request) = Some(reply);
-        self.leaving.set(true);
-    }
-
-    /// Takes that request.
-    pub fn take_request(&self) -> Option<Outcome> {
-        self.leaving.set(false);
-        locked(&self.request).take()
-    }
-
     /// Publishes that this member has left `term` by a handover. Raft does so before it announces its new role.
     pub fn set_handed_over(&self, term: Term, applied: Index) {
         *locked(&self.handover) = (term, applied);

@@ -86,7 +86,7 @@ pub struct Vitals {
     pub syncs: Syncs,
     /// The log compresses large records. Its writer sets this at the start.
     pub compresses_log: Flag,
-    /// `short_of_space` of each peer with a current report. The members actor writes it.
+    /// `short_of_space` of each peer with a current report. The leadership actor writes it.
     peers_short: RwLock<BTreeMap<MemberId, bool>>,
     peers_reader: OnceLock<flume::Sender<()>>,
 }

@@ -23,7 +23,7 @@ fn bytes(message: &Message) -> usize {
 }
 
 impl Core {
-    /// Takes a command of the members actor.
+    /// Takes a command of the leadership actor.
     pub fn command(&mut self, command: LeaderCommand) {
         match command {
             LeaderCommand::Resign(term) => self.resigns_in = Some(term),

@@ -157,7 +157,7 @@ pub struct Core {
     transfer: Option<Transfer>,
     /// The term and the time at which this member last told a successor to campaign.
     called: Option<(Term, u64)>,
-    /// The term in which the members actor has told this leader to step down.
+    /// The term in which the leadership actor has told this leader to step down.
     resigns_in: Option<Term>,
     install: Option<Install>,
     stopping: bool,

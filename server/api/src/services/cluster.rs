@@ -9,7 +9,7 @@ use crate::context::{answered, ask, refused};
 use crate::{Api, Caller, Rpc};
 use arc_swap::ArcSwap;
 use rusd_messages::cells::connections::Connections;
-use rusd_messages::leadership::LeaderMove;
+use rusd_messages::leadership::{HandOver, LeaderMove};
 use rusd_messages::peers::LeaderQuestion;
 use rusd_messages::raft::{IsInSync, ProposeChange, TransferLeader};
 use rusd_messages::{MemberId, Port, Published, Reply};
@@ -290,13 +290,14 @@ impl Cluster<'_> {
         transferred
     }
 
-    /// Hands leadership to another member, if this one has it and there is another. `request` asks the members actor.
-    pub(crate) async fn hand_over(self, request: impl FnOnce(Reply<Result<(), EtcdError>>)) {
+    /// Hands leadership to another member, if this one has it and there is another.
+    pub(crate) async fn hand_over(self, leadership: &Port<HandOver>) {
         if !self.consensus().is_leader() || self.with_view(|view| view.successor()).is_none() {
             return;
         }
         let (reply, transferred) = Reply::channel();
-        request(reply);
+        // A refused message drops its reply, as does an actor that finds no successor.
+        drop(leadership.tell(HandOver::new(reply)));
         // After that time the others elect a leader by themselves.
         let limit = self.consensus().limits().election_timeout;
         match tokio::time::timeout(limit, transferred).await {

@@ -1,4 +1,4 @@
-//! What the members actor's shell does with the health core, which decides when a leader gives up leadership.
+//! What the leadership actor's shell does with the health core, which decides when a leader gives up leadership.
 
 use super::message::{Input, Message};
 use super::{ELECTION_MS, Process};

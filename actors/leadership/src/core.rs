@@ -1,0 +1,165 @@
+//! The core of the actor: decides whether this member could lead, and runs [`Health`] and [`Priorities`] with that.
+
+use crate::commands::Commands;
+use crate::health::{Cause, Facts, Health, Move};
+use crate::priority::{self, Priorities, PriorityConfig};
+use rusd_messages::health::Report;
+use rusd_messages::leadership::{LeaderCommand, LeaderMove, Notice};
+use rusd_messages::{MemberId, Published};
+use rusd_proto::etcdserverpb::AlarmType;
+
+/// What to do after a tick.
+pub(crate) struct Effects {
+    /// For the leader.
+    pub(crate) notice: Option<Notice>,
+    /// For all peers that support reports.
+    pub(crate) report: Option<Report>,
+    pub(crate) transfer: Option<Move>,
+    /// The causes of sickness that have begun or ended.
+    pub(crate) changed: Vec<Cause>,
+}
+
+/// See the module.
+pub(crate) struct Core {
+    config: PriorityConfig,
+    health: Health,
+    priorities: Priorities,
+    commands: Commands,
+    voters: Vec<MemberId>,
+    is_corrupt: bool,
+    pub(crate) has_joined: bool,
+}
+
+impl Core {
+    pub(crate) fn new(config: PriorityConfig) -> Self {
+        Self {
+            config,
+            health: Health::new(config),
+            priorities: Priorities::new(config),
+            commands: Commands::default(),
+            voters: Vec::new(),
+            is_corrupt: false,
+            has_joined: false,
+        }
+    }
+
+    pub(crate) fn health(&self) -> &Health {
+        &self.health
+    }
+
+    /// The replicated state changed.
+    pub(crate) fn changed(&mut self, published: &Published) {
+        let voters = published.members.iter().filter(|it| !it.is_learner);
+        self.voters = voters.map(|it| MemberId(it.id)).collect();
+        self.is_corrupt = published.has_alarm_of(self.config.member, AlarmType::Corrupt);
+    }
+
+    /// Time has passed. `facts` has what other threads publish, and this adds what the core knows.
+    pub(crate) fn tick(
+        &mut self,
+        now_ms: u64,
+        mut facts: Facts,
+        applying_since_ms: Option<u64>,
+    ) -> Effects {
+        facts.voters = self.voters.iter().copied().collect();
+        facts.has_joined = self.has_joined;
+        facts.is_short |= facts.is_paused && !facts.lacks_files;
+        let mut waits = facts.writing_since_ms.into_iter().chain(applying_since_ms);
+        let is_stalled = waits.any(|it| now_ms.saturating_sub(it) >= self.config.interval_ms);
+        facts.raft.is_healthy =
+            self.has_joined && !self.is_corrupt && !is_stalled && self.votes_in_quorum(&facts);
+
+        let (term, notice) = (facts.raft.term, self.priorities.tick(now_ms, &facts.raft));
+        let before = Cause::ALL.map(|it| (it, self.health.has(it)));
+        let effects = self.health.tick(now_ms, facts);
+        if effects.transfer.is_some_and(|it| it.target.is_none()) {
+            self.commands.resign(term);
+        }
+        let changed = before
+            .into_iter()
+            .filter(|it| self.health.has(it.0) != it.1);
+        Effects {
+            notice,
+            report: effects.report,
+            transfer: effects.transfer,
+            changed: changed.map(|it| it.0).collect(),
+        }
+    }
+
+    /// Whether this member is a voter that reaches a quorum.
+    fn votes_in_quorum(&self, facts: &Facts) -> bool {
+        let own = &self.config.member;
+        let is_reached = |id: &&MemberId| *id == own || facts.is_connected(**id);
+        self.voters.contains(own)
+            && 2 * self.voters.iter().filter(is_reached).count() > self.voters.len()
+    }
+
+    /// Call it after each tick. `accepts` passes a command to Raft, unless its port is full.
+    pub(crate) fn offer_commands(&mut self, accepts: impl Fn(LeaderCommand) -> bool) {
+        self.commands.offer(self.health.successors(), accepts);
+    }
+
+    /// A peer's notice has arrived. The leader's own health does not count.
+    pub(crate) fn heard(&mut self, notice: Notice, raft: &priority::Facts) -> Option<Move> {
+        self.health.hear_notice(notice, &mut self.priorities, raft)
+    }
+
+    /// When a tick is needed, if that is before the end of the round. `moved` is the last `MoveLeader` request.
+    pub(crate) fn next_tick_ms(&self, moved: Option<LeaderMove>) -> Option<u64> {
+        match self.priorities.is_settled(moved) {
+            true => self.health.next_tick_ms(),
+            false => Some(0),
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use rusd_proto::etcdserverpb::{AlarmMember, Member};
+
+    /// Whether member 1 of three voters reports that it can lead, after `spoil`.
+    fn can_lead(
+        spoil: impl FnOnce(&mut Core, &mut Published, &mut Facts),
+        applying_since_ms: Option<u64>,
+    ) -> bool {
+        let mut core = Core::new(PriorityConfig {
+            member: MemberId(1),
+            priority: 0,
+            interval_ms: 1_000,
+        });
+        let (mut published, mut facts) = (Published::default(), Facts::default());
+        published.members = [1, 2, 3]
+            .map(|id| Member {
+                id,
+                ..Member::default()
+            })
+            .into();
+        (core.has_joined, facts.legacy) = (true, [MemberId(2)].into());
+        spoil(&mut core, &mut published, &mut facts);
+        core.changed(&published);
+        let report = core.tick(5_000, facts, applying_since_ms).report;
+        report.unwrap().condition.can_lead
+    }
+
+    #[test]
+    fn only_a_joined_voter_with_a_quorum_and_without_a_stall_or_corruption_can_lead() {
+        let corrupt = |member_id| AlarmMember {
+            member_id,
+            alarm: AlarmType::Corrupt as i32,
+        };
+        assert!(can_lead(
+            |_, state, _| state.alarms.push(corrupt(2)),
+            Some(4_001)
+        ));
+        assert!(!can_lead(|_, state, _| state.alarms.push(corrupt(1)), None));
+        assert!(!can_lead(|_, _, _| {}, Some(4_000)));
+        assert!(!can_lead(|core, _, _| core.has_joined = false, None));
+        assert!(!can_lead(
+            |_, state, _| state.members[0].is_learner = true,
+            None
+        ));
+        assert!(!can_lead(|_, _, facts| facts.legacy.clear(), None));
+    }
+}
