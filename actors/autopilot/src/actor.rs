@@ -1,17 +1,14 @@
 //! The shell around the core [`Autopilot`].
 
+use crate::core::waits::{Wait, Waits};
 use crate::core::{Autopilot, Effect, Input, Refusal, Report, View};
 use actix::{Actor, ArbiterHandle};
-use rusd_messages::{Port, Reply, receive};
+use rusd_messages::{Mailbox, Port, Reply, receive};
 use rusd_proto::rusdpb::{MembershipIntent, MembershipStatus};
 use tracing::{info, warn};
 
 /// Each peer reports three times per election timeout.
 const QUEUE: usize = 256;
-/// An unchanged reason for waiting is logged again after this time.
-const REPEAT_MS: u64 = 30_000;
-/// A shorter wait is not logged, and reasons are logged no more often than this.
-const QUIET_MS: u64 = 1_000;
 
 /// The intended names, and the intent to commit if they are new.
 pub type Resized = Result<(Vec<String>, Option<MembershipIntent>), Refusal>;
@@ -47,8 +44,7 @@ pub struct PilotLinks {
 struct Pilot {
     core: Autopilot,
     links: PilotLinks,
-    /// The last reason for waiting that was logged, and when.
-    logged: Option<(String, u64)>,
+    waits: Waits,
 }
 
 impl Actor for Pilot {
@@ -61,8 +57,10 @@ receive! { Pilot:
 
 /// Starts the actor.
 pub fn start(arbiter: &ArbiterHandle, core: Autopilot, links: PilotLinks) -> Port<PilotMessage> {
-    let address = Pilot::start_in_arbiter(arbiter, move |_| Pilot::new(core, links));
-    Port::new("membership", QUEUE, &address)
+    let (mailbox, waits) = (Mailbox::default(), Waits::default());
+    let port = mailbox.port("membership", QUEUE);
+    mailbox.start(arbiter, Pilot { core, links, waits });
+    port
 }
 
 fn log_decision(decision: &str) {
@@ -70,14 +68,6 @@ fn log_decision(decision: &str) {
 }
 
 impl Pilot {
-    fn new(core: Autopilot, links: PilotLinks) -> Self {
-        Self {
-            core,
-            links,
-            logged: None,
-        }
-    }
-
     fn receive(&mut self, message: PilotMessage) {
         match message {
             PilotMessage::Input(input) => self.turn(input),
@@ -110,19 +100,13 @@ impl Pilot {
     }
 
     fn log_waiting(&mut self, now_ms: u64) {
-        let failure = self.core.failure().map(str::to_owned);
-        let Some(reason) = failure.clone().or(self.core.report().waiting) else {
-            self.logged = None;
-            return;
-        };
-        match &self.logged {
-            None if failure.is_none() => return self.logged = Some((String::new(), now_ms)),
-            Some((_, at_ms)) if failure.is_none() && now_ms < at_ms + QUIET_MS => return,
-            Some((last, at_ms)) if *last == reason && now_ms < at_ms + REPEAT_MS => return,
-            _ if failure.is_some() => warn!(reason, "a membership step failed; it is retried"),
-            Some((last, _)) if *last == reason => warn!(reason, "waiting for the cluster"),
-            _ => info!(reason, "waiting for the cluster"),
+        let (failure, waiting) = (self.core.failure(), self.core.report().waiting);
+        let reason = failure.or(waiting.as_deref());
+        match self.waits.tick(now_ms, reason, failure.is_some()) {
+            Some(Wait::Failed) => warn!(reason, "a membership step failed; it is retried"),
+            Some(Wait::Lasting) => warn!(reason, "waiting for the cluster"),
+            Some(Wait::New) => info!(reason, "waiting for the cluster"),
+            None => {}
         }
-        self.logged = Some((reason, now_ms));
     }
 }

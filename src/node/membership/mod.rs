@@ -21,7 +21,6 @@ use rusd_autopilot::{
 };
 use rusd_disk::membership::MembershipFiles;
 use rusd_members::start_gate::Candidate;
-use rusd_messages::cells::peer_health::MemberList;
 use rusd_messages::{Clock, Delivery, Port};
 use rusd_net::tls::{self, Connector};
 use rusd_peer::Greeter;
@@ -63,8 +62,6 @@ pub(crate) struct Membership {
     joined: OnceLock<Vec<MemberJson>>,
     /// The backup's claim that this member has made by its restore.
     claim_id: OnceLock<u64>,
-    /// Why the data stays closed until an operator acts.
-    held: Arc<OnceLock<String>>,
     /// Dropping it ends the actor's thread.
     _alive: flume::Sender<()>,
 }
@@ -74,7 +71,11 @@ fn sorted(mut urls: Vec<String>) -> Vec<String> {
     urls
 }
 
-fn core_config(config: &Config, settings: &AutoMembership) -> autopilot::Config {
+fn core_config(
+    config: &Config,
+    settings: &AutoMembership,
+    files: &MembershipFiles,
+) -> autopilot::Config {
     let listed = |(name, urls): (&str, &rusd_settings::Urls)| Listed {
         name: name.to_owned(),
         urls: sorted(urls.to_strings()),
@@ -88,6 +89,7 @@ fn core_config(config: &Config, settings: &AutoMembership) -> autopilot::Config 
         cluster_token: config.cluster.token.clone(),
         has_discovery: settings.discovery.is_some(),
         doubts_callers: settings.token.is_empty() && tls::accepts_clients_as_peers(&config.tls),
+        lacks_a_volume: files.lacks_a_volume(),
         archive: config.backup().map(|backup| ArchiveRules {
             restores: backup.restore_if_empty,
             quiet_ms: rusd_backup::silence_ms(millis(backup.interval)),
@@ -136,19 +138,17 @@ impl Membership {
         };
         let clock = Clock::start();
         let core = Autopilot::new(
-            core_config(&config, &settings),
+            core_config(&config, &settings, &files),
             files.notes(),
             found,
             clock.now_ms(),
-        )
-        .lacking_a_volume(files.lacks_a_volume());
+        );
         let published = Arc::new(ArcSwap::from_pointee((core.report(), core.status())));
         let (cell, (effects, queued)) = (
             published.clone(),
             Port::to_thread("membership_effects", EFFECTS_QUEUE),
         );
         let publish = Box::new(move |report, status| cell.store(Arc::new((report, status))));
-        let (held, successors) = (core.hold(), core.successors());
         let (actor, _alive) = start_actor(core, PilotLinks { effects, publish })?;
         let membership = Arc::new(Self {
             greeter: Greeter::new(&settings.token),
@@ -164,21 +164,15 @@ impl Membership {
             cluster: OnceLock::new(),
             joined: OnceLock::new(),
             claim_id: OnceLock::new(),
-            held,
             _alive,
         });
-        tokio::spawn(membership.clone().drive(clock, queued, successors));
+        tokio::spawn(membership.clone().drive(clock, queued));
         tokio::spawn(membership.clone().watch_volumes(arrivals));
         Ok(membership)
     }
 
     /// One task samples all views, so that none overtakes a newer one.
-    async fn drive(
-        self: Arc<Self>,
-        clock: Clock,
-        effects: flume::Receiver<Delivery<Effect>>,
-        successors: Arc<MemberList>,
-    ) {
+    async fn drive(self: Arc<Self>, clock: Clock, effects: flume::Receiver<Delivery<Effect>>) {
         let mut ticks =
             tokio::time::interval(self.config.raft.election_timeout / TICKS_PER_ELECTION);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -201,8 +195,8 @@ impl Membership {
                     .context
                     .connections
                     .set_history(self.owner().history);
-                successors.set(cluster.context.raft.succession.successors.get());
-                self.input(Input::View(cluster.view()));
+                let successors = cluster.context.raft.succession.successors.get();
+                self.input(Input::View(cluster.view(), successors));
             }
             outcome.into_iter().for_each(|it| self.input(it));
         }
@@ -303,7 +297,7 @@ impl Membership {
     /// The data may have writes that the cluster lacks. The member waits for an operator.
     pub(crate) fn hold(&self, error: String) {
         tracing::error!(error, "this member waits for an operator");
-        self.held.get_or_init(|| error);
+        self.input(Input::Held(error));
     }
 
     /// The data is beyond repair. The core decides when the process [ends](Self::ends).

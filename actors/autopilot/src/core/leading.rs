@@ -173,7 +173,7 @@ impl Autopilot {
         }
         if view.is_leaving(view.member) {
             let healthy = others.filter(|it| self.health.is_healthy(it.id));
-            let ranked = self.successors.get();
+            let ranked = &self.successors;
             let rank = |id: u64| Reverse(ranked.iter().position(|it| it.0 == id));
             let successor = healthy.min_by_key(|it| (!is_seated(intent, it), rank(it.id)))?;
             if is_seated(intent, successor) || member.id == view.member {

@@ -14,6 +14,7 @@
 //! | `causes` | what a process without a leader tells the operator |
 //! | `leading`, `admission` | the leader's next change |
 //! | `resize` | the intent after `rusdctl resize` |
+//! | `waits` | when a reason for waiting is logged |
 //!
 //! The core has at most one [`Task`] in flight. It derives each task from the current facts, so a task that fails or is
 //! interrupted needs no undo. `docs/dev/membership.md` has the safety arguments.
@@ -31,6 +32,7 @@ mod report;
 mod resize;
 mod running;
 mod unusable;
+pub(crate) mod waits;
 
 pub use archive::{ArchiveRules, Listing};
 pub use peers::{Answer, Target};
@@ -41,11 +43,9 @@ pub use resize::Refusal;
 
 use peers::Peers;
 use rusd_messages::MemberId;
-use rusd_messages::cells::peer_health::MemberList;
 use rusd_proto::derived_ids;
 use rusd_proto::rusdpb::{MembershipDecision, MembershipIntent, MembershipStatus};
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Arc, OnceLock};
 
 /// For how many election timeouts a report counts.
 const FRESH_ELECTIONS: u64 = 3;
@@ -67,6 +67,8 @@ pub struct Config {
     pub has_discovery: bool,
     /// Whether a client could pose as a member: there is no token, and its certificate is valid on the peer port.
     pub doubts_callers: bool,
+    /// Whether only one of `--data-dir` and `--wal-dir` has data. That may pass, so a replacement waits longer.
+    pub lacks_a_volume: bool,
     /// None without `--backup-url`.
     pub archive: Option<ArchiveRules>,
     /// `--election-timeout`.
@@ -92,7 +94,8 @@ pub enum Input {
     /// The monotonic time, several times per election timeout.
     Tick(u64),
     /// Raft runs. This comes with each tick, and before each [`Input::Done`].
-    View(Box<View>),
+    /// The list ranks this leader's successors by their health, the best last.
+    View(Box<View>, Vec<MemberId>),
     /// Another process has sent a request.
     Called(Box<Report>),
     /// The outcome of [`Effect::Ask`]: at least one answer, within two election timeouts.
@@ -103,6 +106,9 @@ pub enum Input {
     Done(Result<(), String>),
     /// The data cannot be opened or repaired, for this reason.
     Damaged(String),
+    /// The data stays closed for this reason until an operator acts. The process continues to report
+    /// [`State::Opening`], so that no leader replaces it.
+    Held(String),
 }
 
 /// A change to the disk or to the cluster.
@@ -204,13 +210,12 @@ pub struct Autopilot {
     step: Option<Step>,
     /// Why the last task failed, and when the next one may start.
     failure: Option<(String, u64)>,
-    lacks_a_volume: bool,
     has_surveyed: bool,
     serves: bool,
     has_ended: bool,
     waiting: Option<String>,
-    hold: Arc<OnceLock<String>>,
-    successors: Arc<MemberList>,
+    hold: Option<String>,
+    successors: Vec<MemberId>,
     decisions: VecDeque<(u64, String)>,
     effects: Vec<Effect>,
 }
@@ -266,33 +271,27 @@ impl Autopilot {
             health: health::Health::default(),
             step: None,
             failure: None,
-            lacks_a_volume: false,
             has_surveyed: false,
             serves: false,
             has_ended: false,
             waiting: None,
-            hold: Arc::default(),
-            successors: Arc::default(),
+            hold: None,
+            successors: Vec::new(),
             decisions: VecDeque::new(),
             effects: Vec::new(),
         }
-    }
-
-    /// The health core's ranking of this leader's successors, the best last. The shell sets it before each view.
-    pub fn successors(&self) -> Arc<MemberList> {
-        self.successors.clone()
     }
 
     /// Takes an input, and returns what follows from it.
     pub fn handle(&mut self, input: Input) -> Vec<Effect> {
         match input {
             Input::Tick(now_ms) => self.tick(now_ms),
-            Input::View(mut view) => {
+            Input::View(mut view, successors) => {
                 // A learner starts no election, and so never forgets a leader that is gone.
                 if !view.reaches(view.leader) {
                     view.leader = 0;
                 }
-                self.phase = Phase::Running(view);
+                (self.phase, self.successors) = (Phase::Running(view), successors);
             }
             Input::Called(report) if report.process == self.config.process => {}
             Input::Called(report) => self.peers.called(*report, self.now_ms),
@@ -303,6 +302,7 @@ impl Autopilot {
             Input::Listed(listing) => self.archive.listed(listing, self.now_ms),
             Input::Done(outcome) => self.finish(outcome),
             Input::Damaged(reason) => self.damaged(reason),
+            Input::Held(reason) => self.hold = Some(reason),
         }
         if !self.has_ended {
             self.poll();
@@ -374,7 +374,7 @@ impl Autopilot {
                 ) {
                     self.effects.push(Effect::Open);
                 }
-                let held = self.hold.get().map(String::as_str);
+                let held = self.hold.as_deref();
                 Err(held.unwrap_or("opening the data directory").to_owned())
             }
             Phase::Running(view) => {
@@ -441,12 +441,6 @@ impl Autopilot {
         }
     }
 
-    /// Takes the reason why the data stays closed until an operator acts. The process goes on reporting
-    /// [`State::Opening`], so that no leader replaces it.
-    pub fn hold(&self) -> Arc<OnceLock<String>> {
-        self.hold.clone()
-    }
-
     /// Adds a decision to the status.
     pub fn note_decision(&mut self, decision: String) {
         self.decisions.push_front((self.now_ms, decision));
@@ -466,7 +460,7 @@ impl Autopilot {
     }
 
     /// Why the last task failed, until one succeeds or none is needed.
-    pub fn failure(&self) -> Option<&str> {
+    pub(crate) fn failure(&self) -> Option<&str> {
         self.failure.as_ref().map(|it| it.0.as_str())
     }
 

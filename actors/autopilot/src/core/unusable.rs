@@ -11,13 +11,6 @@ const MOUNT: &str = "If a volume is not mounted yet, the member starts by itself
                      --data-dir and --wal-dir";
 
 impl Autopilot {
-    /// Says whether only one of `--data-dir` and `--wal-dir` has data. That may pass, so a replacement waits longer.
-    #[must_use]
-    pub fn lacking_a_volume(mut self, lacks_a_volume: bool) -> Self {
-        self.lacks_a_volume = lacks_a_volume;
-        self
-    }
-
     pub(super) fn damaged(&mut self, reason: String) {
         if self.owner.history == 0 {
             return self.end(Effect::Stop(format!(
@@ -36,11 +29,12 @@ impl Autopilot {
             0 => 0,
             count => 1 << count.min(DOUBLINGS_MAX),
         };
-        self.config.timeout_ms * timeouts.max(MOUNT_TIMEOUTS * u64::from(self.lacks_a_volume))
+        self.config.timeout_ms
+            * timeouts.max(MOUNT_TIMEOUTS * u64::from(self.config.lacks_a_volume))
     }
 
     fn without_leader(&self) -> String {
-        match self.lacks_a_volume {
+        match self.config.lacks_a_volume {
             true => MOUNT.to_owned(),
             false => format!(
                 "{}. If it is the only member, stop it and run `rusdutl check`",
@@ -52,7 +46,7 @@ impl Autopilot {
     fn not_due(&self) -> String {
         let number = self.notes.replacements.saturating_add(1);
         let seconds = self.backoff_ms().div_ceil(1000);
-        match self.lacks_a_volume {
+        match self.config.lacks_a_volume {
             true => format!("{MOUNT}. It is replaced after {seconds} s"),
             false => format!(
                 "This is replacement number {number}, so it waits {seconds} s: check the disk"

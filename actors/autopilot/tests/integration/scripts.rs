@@ -23,6 +23,7 @@ struct Runner {
     now_ms: u64,
     runs: bool,
     cluster: View,
+    successors: Vec<rusd_messages::MemberId>,
     peers: BTreeMap<u64, Command>,
     archive: Option<Listing>,
     error: Option<String>,
@@ -128,6 +129,7 @@ impl Runner {
                 quiet_ms: 20_000,
             }),
             doubts_callers: args.text("doubts").is_some(),
+            lacks_a_volume: args.text("volume").is_some(),
             election_ms: 1_000,
             timeout_ms: 5_000,
             ..Config::default()
@@ -147,10 +149,7 @@ impl Runner {
             ..Notes::default()
         };
         *self = Self {
-            core: Some(
-                Autopilot::new(config, notes, found, 0)
-                    .lacking_a_volume(args.text("volume").is_some()),
-            ),
+            core: Some(Autopilot::new(config, notes, found, 0)),
             runs: args.word(0) == "data",
             ..Self::default()
         };
@@ -273,7 +272,9 @@ impl Runner {
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
             assert!(self.output.len() < 50, "the core loops: {:?}", self.output);
-            let view = self.runs.then(|| Input::View(self.view()));
+            let view = self
+                .runs
+                .then(|| Input::View(self.view(), self.successors.clone()));
             let effects: Vec<_> = view
                 .into_iter()
                 .chain([input])
@@ -338,7 +339,7 @@ impl goldenscript::Runner for Runner {
             }
             ("successors", list) => {
                 let ranked = ids(Some(list)).into_iter().map(rusd_messages::MemberId);
-                self.core().successors().set(ranked.collect());
+                self.successors = ranked.collect();
             }
             ("damaged", _) => {
                 self.runs = false;

@@ -96,7 +96,7 @@ impl World {
             .map(|it| it.id)
             .filter(|it| *it != view.member)
             .collect();
-        self.input(at, Input::View(view));
+        self.input(at, Input::View(view, Vec::new()));
     }
 
     pub(super) fn is_connected(&self, at: usize, member: &Member) -> bool {
