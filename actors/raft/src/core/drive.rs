@@ -198,6 +198,7 @@ impl Core {
         // 3. Apply.
         if !ready.committed.is_empty() {
             self.applying.push(ready.committed);
+            self.follow_commit();
             self.report_synced();
         }
         if !self.is_writing() {
@@ -284,6 +285,7 @@ impl Core {
         }
         self.unstored_lineage = self.vetting.take_unstored();
         if self.unstored_lineage.is_some() {
+            self.unstored_leader.in_flight = self.unstored_leader.collecting.take();
             self.publish_vetting();
         }
         self.in_flight = Some(append.ready);

@@ -10,8 +10,8 @@
 //!
 //! 1. *Persist*: entries and vote enter the append batch that is collecting; the gate has shown them to raft-rs
 //!    already. One batch is in flight at a time; the next one leaves when it is answered. A ready that only moves the
-//!    commit index is not written: the index is in the next batch, and is a hint anyway. A removal is the exception to
-//!    this and to the next two duties: see below.
+//!    commit index is not written: the index is in the next batch, and is a hint anyway. The first commit of a term is written,
+//!    with its leader (`peers.rs`). A removal is an exception to this and to the next two duties: see below.
 //! 2. *Send*: a leader's messages at once, and all that promise nothing; others only when everything before them is
 //!    persisted.
 //! 3. *Apply*: committed entries queue for the state machine, which gets them in batches as its credits allow.
@@ -168,6 +168,7 @@ pub struct Core {
     vetting: Vetting,
     /// It belongs to the last append batch.
     unstored_lineage: Option<Lineage>,
+    unstored_leader: peers::UnstoredLeader,
 }
 
 impl std::fmt::Debug for Core {
@@ -244,6 +245,7 @@ impl Core {
             awaits_admission: true,
             lost: None,
             unstored_lineage: None,
+            unstored_leader: Default::default(),
         };
         core.begin(has_promised.then_some(now_ms));
         Ok(core)
@@ -442,6 +444,9 @@ impl Core {
         }
         self.status.writing.set(None);
         self.disk.write_ends(self.now_ms);
+        if self.unstored_leader.in_flight.take().is_some() {
+            self.report_synced();
+        }
         // Readies behind it with nothing to write count as persisted too.
         let through = if self.collecting.is_empty() {
             self.newest_ready

@@ -32,6 +32,16 @@ fn needs_to_count(kind: MessageType) -> bool {
     )
 }
 
+/// The writes that store the leader of a term, each with the last entry that was committed before.
+///
+/// Two forks can use the same term, and only its leaders then tell them apart. So no later applied state may be stored
+/// before such a write is durable. Otherwise a crash would leave a state that another fork's snapshot replaces unnoticed.
+#[derive(Default)]
+pub(super) struct UnstoredLeader {
+    pub(super) in_flight: Option<Index>,
+    pub(super) collecting: Option<Index>,
+}
+
 impl Core {
     /// Drops the stored admissions whose entries the log has lost, and records what is committed.
     pub(super) fn reconcile_lineage(&mut self) {
@@ -238,19 +248,21 @@ impl Core {
     /// Records what has been committed since the last call.
     pub(super) fn follow_commit(&mut self) {
         let (vetting, gate) = (&mut self.vetting, &self.gate);
-        let committed = gate.committed();
-        if committed > vetting.lineage().committed() {
+        let (committed, recorded) = (gate.committed(), vetting.lineage().committed());
+        if committed > recorded {
             let term = gate.standing().term;
             if gate.leads() {
                 vetting.hears_leader(term.0, vetting.incarnation());
             }
-            vetting.record_terms((gate.log().truncated().index, committed), term, |it| {
-                gate.term_at(it)
-            });
+            let entries = (gate.log().truncated().index, committed);
+            if vetting.record_terms(entries, term, |it| gate.term_at(it)) {
+                self.unstored_leader.collecting.get_or_insert(recorded);
+                self.store_lineage();
+            }
         }
-        if !vetting.lineage().admissions.is_empty()
+        if !self.vetting.lineage().admissions.is_empty()
             && self.install.is_none()
-            && vetting.take_admission(committed)
+            && self.vetting.take_admission(committed)
         {
             tracing::info!("the cluster has admitted this process");
             self.store_lineage();

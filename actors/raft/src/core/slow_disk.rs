@@ -55,7 +55,9 @@ impl Core {
     /// Tells raft-rs and the engine writer how far they may go.
     pub(super) fn report_synced(&mut self) {
         let synced = self.applying.synced_through();
-        self.status.synced.set(synced);
+        let leader = &self.unstored_leader;
+        let storable = leader.in_flight.or(leader.collecting).unwrap_or(synced);
+        self.status.synced.set(synced.min(storable));
         self.gate.applied(self.applied.min(synced));
     }
 

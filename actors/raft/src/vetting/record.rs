@@ -40,13 +40,15 @@ impl Vetting {
         self.retain(|it| Some(*it) != oldest);
     }
 
-    /// Records the terms of the entries from `oldest` through `committed`. `current` is this member's term.
+    /// Records the terms of the entries from `oldest` through `committed`. `current` is this member's term. True if a
+    /// term's leader was recorded. Unlike the terms, it cannot be read from the log after a crash.
     pub(crate) fn record_terms(
         &mut self,
         (oldest, Index(committed)): (u64, Index),
         Term(current): Term,
         term_at: impl Fn(u64) -> Option<u64>,
-    ) {
+    ) -> bool {
+        let mut has_new_leader = false;
         let mut first = self
             .lineage
             .spans
@@ -71,9 +73,12 @@ impl Vetting {
             } else {
                 0
             };
-            self.is_unstored |= self.lineage.extend(Span::new(term, first, last, leader));
+            let is_new = self.lineage.extend(Span::new(term, first, last, leader));
+            self.is_unstored |= is_new;
+            has_new_leader |= is_new && leader != 0;
             first = last + 1;
         }
+        has_new_leader
     }
 
     /// True if an admission of this process has just been committed.

@@ -575,6 +575,10 @@ impl Runner for World {
                 }
             }
             "status" => out = self.show_status(),
+            "storable" => {
+                let covered = (0..).take_while(|it| self.status.synced.covers(Index(*it)));
+                writeln!(out, "through {}", covered.last().unwrap())?;
+            }
             "overrun" => writeln!(out, "{}", self.status.vitals.overrun.get())?,
             "succession" => {
                 let it = &self.status.succession;
@@ -614,6 +618,7 @@ rusd_kit::run_dir!("tests/scripts", World::default(), [
     a_slow_follower
     a_slow_leader
     a_slow_vote
+    a_terms_leader_is_stored_first
     a_paused_leader
     failover
     proposals_are_carried_over

@@ -17,15 +17,13 @@ use rusd_proto::{EtcdError, Incarnation, admission, request};
 use rusd_raft::core::{Effect, LostData};
 use rusd_raft::{Core, CoreConfig};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::ops::Range;
 use std::sync::Arc;
 
 #[derive(Clone, Default)]
 pub(super) struct State {
     /// The digest of the log through each applied entry.
     pub(super) history: Vec<u64>,
-    /// The term of each applied entry.
-    terms: Vec<Term>,
+    term: Term,
     pub(super) published: Arc<Published>,
 }
 
@@ -34,15 +32,11 @@ impl State {
         Index(self.history.len() as u64)
     }
 
-    fn term(&self) -> Term {
-        self.terms.last().copied().unwrap_or_default()
-    }
-
     fn apply(&mut self, entry: &CommittedEntry) {
         let chained = (self.history.last(), entry.term.0, &entry.data);
         self.history
             .push(BuildHasherDefault::<DefaultHasher>::new().hash_one(chained));
-        self.terms.push(entry.term);
+        self.term = entry.term;
         if entry.kind == EntryKind::ConfChange {
             let mut member = row(self.published.members.len());
             member.client_ur_ls.clear();
@@ -68,23 +62,19 @@ pub(super) struct Volume {
     incarnation: Incarnation,
     pub(super) state: State,
     /// The state before each entry that is applied and not yet synced. A start goes back to the first.
-    unstored: Vec<(Index, Arc<Published>)>,
-    /// Positions in the history whose term was applied but not yet in the stored lineage when a process crashed. The
-    /// leader of that term is then unknown, so a fork that begins there can go unnoticed.
-    unattributed: Vec<Range<usize>>,
+    unstored: Vec<(Index, Term, Arc<Published>)>,
     /// Whether it records a loss or a fork, so that no process starts on it.
     pub(super) is_refused: bool,
 }
 
 impl Volume {
     pub(super) fn new(log: LogDisk) -> Self {
-        let (incarnation, state, unstored, unattributed) = Default::default();
+        let (incarnation, state, unstored) = Default::default();
         Self {
             log,
             incarnation,
             state,
             unstored,
-            unattributed,
             is_refused: false,
         }
     }
@@ -95,30 +85,10 @@ impl Volume {
             .map_or(self.state.applied(), |it| it.0)
     }
 
-    fn note_unattributed(&mut self, stored: &Lineage) {
-        let newest = stored.spans.last().map_or(0, |it| it.term);
-        if self.state.term().0 > newest {
-            let applied = &self.state.terms;
-            let first = applied.partition_point(|it| it.0 <= newest);
-            self.unattributed.push(first..applied.len());
-        }
-    }
-
-    /// Whether a snapshot lacks an applied entry, although terms or leaders show that.
-    fn is_forked_from(&self, snapshot: &State) -> bool {
-        let own = &self.state;
-        let differs = |at: &usize| snapshot.history.get(*at) != Some(&own.history[*at]);
-        (0..own.history.len()).find(differs).is_some_and(|at| {
-            snapshot.terms.get(at) != Some(&own.terms[at])
-                || !self.unattributed.iter().any(|it| it.contains(&at))
-        })
-    }
-
     fn lose_unstored(&mut self) {
-        if let Some((applied, published)) = self.unstored.drain(..).next() {
+        if let Some((applied, term, published)) = self.unstored.drain(..).next() {
             self.state.history.truncate(applied.0 as usize);
-            self.state.terms.truncate(applied.0 as usize);
-            self.state.published = published;
+            (self.state.term, self.state.published) = (term, published);
         }
     }
 }
@@ -165,7 +135,6 @@ impl Process {
             priority_requests: false,
         };
         let (tail, mut lineage) = volume.log.open();
-        volume.note_unattributed(&lineage);
         match world.bug {
             Some(Bug::AdmissionsNotStored) => lineage.admissions.clear(),
             Some(Bug::TermsNotStored) => lineage.spans.clear(),
@@ -277,7 +246,7 @@ impl Process {
             let state = &volume.state;
             volume
                 .unstored
-                .push((state.applied(), state.published.clone()));
+                .push((state.applied(), state.term, state.published.clone()));
         }
         volume.state.apply(entry);
         if let Some((_, process)) = admission::decode(&entry.data) {
@@ -303,7 +272,7 @@ impl Process {
     pub(super) fn offer(&mut self, state: State, lineage: &Lineage) {
         if self.staged.is_none() {
             let ((reply, response), members) = (Reply::channel(), state.published.members.clone());
-            let (index, term) = (state.applied(), state.term());
+            let (index, term) = (state.applied(), state.term);
             self.raft.offer_snapshot(
                 OfferSnapshot {
                     index,
@@ -330,7 +299,7 @@ impl Process {
                 state.applied()
             ));
             assert!(
-                !volume.is_forked_from(&state),
+                state.history.starts_with(&volume.state.history),
                 "a snapshot replaces committed entries on host {}",
                 self.host
             );

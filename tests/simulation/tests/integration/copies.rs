@@ -44,6 +44,11 @@ fn a_snapshot_of_another_fork_is_refused() {
     explore(Scenario::HiddenFork, &["stops for a snapshot"]);
 }
 
+#[test]
+fn a_crash_after_the_first_commit_of_a_term_hides_no_fork() {
+    run(60, Scenario::HiddenFork, None, false);
+}
+
 /// The first seed shows the bug. The others follow if the simulation has changed.
 fn find(bug: Bug, scenario: Scenario, first: u64, rule: &str) {
     let breaks_rule = |seed| {
