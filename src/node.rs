@@ -235,7 +235,7 @@ impl Node {
         self.removed.subscribe()
     }
 
-    /// Resolves when a removed member may exit: its peers have had time to learn that the removal is committed.
+    /// Resolves when a removed member may exit: the remaining voters no longer need it, or its wait has timed out.
     pub(crate) async fn may_exit(&mut self) {
         if let Some(exit) = self.exit.take() {
             let _stopped = exit.await;

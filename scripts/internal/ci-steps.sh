@@ -95,7 +95,7 @@ test_upgrade_from_last_release() {
     export RUSD_TEST_LAST_RELEASE=$1
     cargo test --workspace --locked --test cluster -- --include-ignored a_rolling_upgrade_under_load a_lease_needs_a_quorum
     cargo test --workspace --locked --test cluster -- --include-ignored a_rolling_upgrade_continues_the_timeline
-    cargo test --workspace --locked --test cluster -- --include-ignored a_name_is_open_only_while
+    cargo test --workspace --locked --test cluster -- --include-ignored a_name_is_open_only_while a_removed_voter_stays
     go -C tests/go test ./operations -vet=off -count=1 -run TestRunbooks/members
     go -C tests/go test ./differential -short -vet=off -count=1 -run TestASignOutEndsOneToken/the_last_release
     go -C tests/go test ./membership -short -vet=off -count=1 -run BesideTheLastRelease

@@ -206,6 +206,7 @@ impl Server {
         // Members get in however many clients there are.
         let options = ServeOptions {
             connections: Arc::new(Semaphore::new(peer_connection_limit())),
+            closes: Arc::default(),
             ..self.options.clone()
         };
         let stop = self.stop_peers.subscribe();
@@ -278,6 +279,11 @@ impl Server {
         {
             info!(url = format!("{url}/ui/"), "serving the web console");
         }
+    }
+
+    /// Closes the connections that [`drain_clients`](Self::drain_clients) has left. Peers are still served.
+    pub(super) fn close_clients(&self) {
+        self.options.closes.set(true);
     }
 
     /// Accepts no more clients, and lets open calls finish within reason.

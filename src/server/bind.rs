@@ -100,6 +100,7 @@ pub(super) fn bind_all(
             min_interval: keepalive_min_time.unwrap_or(KEEPALIVE_MIN_TIME),
         },
         connections,
+        closes: Default::default(),
     };
     let origins = Origins {
         hosts: names(host_whitelist),

@@ -25,6 +25,7 @@ use futures_util::future::{Either, FutureExt, OptionFuture, join, select};
 use launch::{Held, membership_error};
 use runtimes::{Runtimes, runtime};
 use rusd_disk::DataDir;
+use rusd_members::participation::LINGER_MS;
 use rusd_net::listen::Placement;
 use rusd_net::tls::Endpoints;
 use rusd_process::{ServiceState, StopSignal};
@@ -35,6 +36,7 @@ use std::convert::Infallible;
 use std::io;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinHandle};
 use tracing::info;
@@ -201,8 +203,7 @@ async fn serve(
             end.comes().await?
         }
     };
-    shut_down(ended, server, node).await;
-    Ok(ended)
+    shut_down(ended, server, node, end.signal).await
 }
 
 fn waiting(
@@ -257,7 +258,12 @@ async fn ready(
 }
 
 /// Stops serving, so that the other members can continue without this one.
-async fn shut_down(ended: Ended, mut server: Server, mut node: Node) {
+async fn shut_down(
+    mut ended: Ended,
+    mut server: Server,
+    mut node: Node,
+    signal: &mut JoinHandle<io::Result<StopSignal>>,
+) -> Result<Ended, ServeError> {
     node.api().context().raft.set_stopping();
     if let Ended::Signal(signal) = ended {
         info!(signal = signal.name(), "received signal; shutting down");
@@ -274,7 +280,8 @@ async fn shut_down(ended: Ended, mut server: Server, mut node: Node) {
         server.drain_clients().await;
     }
     if matches!(ended, Ended::Removed) && *node.removed().borrow() {
-        node.may_exit().await;
+        server.close_clients();
+        ended = keep_voting(&mut node, signal).await?;
     }
     drop(server);
     if let Some(path) = node.missing_file().await {
@@ -283,4 +290,19 @@ async fn shut_down(ended: Ended, mut server: Server, mut node: Node) {
         rusd_messages::fatal("stopping", &error);
     }
     node.stop().await;
+    Ok(ended)
+}
+
+/// Waits until a removed member may exit. A signal leaves it only the time that it needs beside healthy peers.
+async fn keep_voting(
+    node: &mut Node,
+    signal: &mut JoinHandle<io::Result<StopSignal>>,
+) -> Result<Ended, ServeError> {
+    let Either::Right((signal, may_exit)) = select(Box::pin(node.may_exit()), signal).await else {
+        return Ok(Ended::Removed);
+    };
+    match tokio::time::timeout(Duration::from_millis(LINGER_MS), may_exit).await {
+        Ok(()) => Ok(Ended::Removed),
+        Err(_) => caught(signal).map(Ended::Signal),
+    }
 }

@@ -11,6 +11,7 @@
 //! lost_data  members whose data was lost, or replaced by an older copy
 //! transfer   members that get the state of another one
 //! read_lease linearizable reads under a leader lease
+//! removal    how long a removed voter keeps voting
 //! renewals   the round trips of lease renewals
 //! rolling    all members replaced, one by one
 //! upgrade    all members upgraded from the last release, one by one
@@ -52,6 +53,7 @@ mod membership;
 mod peer_keys;
 mod probes;
 mod read_lease;
+mod removal;
 mod renewals;
 mod rolling;
 mod shutdown;

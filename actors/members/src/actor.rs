@@ -123,6 +123,7 @@ impl Members {
                 report::removed(by);
                 answer(&mut links.removed);
             }
+            Effect::Participate(participation::Effect::Delayed(by)) => report::exit_delayed(&by),
             Effect::Participate(participation::Effect::Exit) => answer(&mut links.exit),
         }
     }
@@ -156,7 +157,11 @@ receive! { ticking Members:
         actor.turn(|core| core.changed(changed, &facts));
     };
     RaiseAlarm => |actor, raise, context| actor.turn(|core| core.raise(raise));
-    PeerVerdict => |actor, verdict, context| actor.turn(|core| core.participation.heard(verdict));
+    PeerVerdict => |actor, verdict, context| {
+        let is_logged = actor.links.raft.vetted.read(|it| it.has_own_removal);
+        actor.core.participation.logged_removal(is_logged);
+        actor.turn(|core| core.participation.heard(verdict));
+    };
     RoleChanged => |actor, changed, context| actor.turn(|core| core.role(&changed));
     Stop => |actor, stop, context| {
         stop.reply.send(());

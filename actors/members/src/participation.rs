@@ -3,12 +3,16 @@
 //! ```text
 //!   Asking --every peer answered, or the timeout passed--> Admitted
 //!      |                                                      |
-//!      +--------- removed: by a peer's word or its own state -+--> Leaving --LINGER_MS--> Gone
-//!      +--------- lost data -------------------------------------------------------------> Gone
+//!      +--------- removed: by a peer's word or its own state -+--> Leaving --not needed--> Gone
+//!      +--------- lost data --------------------------------------------------------------> Gone
 //! ```
 //!
 //! One known peer that reports the removal is enough. No other member can contradict it: after `--force-new-cluster`
 //! the old members still list each other, and together they may be a quorum.
+//!
+//! A removed member serves no clients. But a voter that has missed the commit of the removal may still need its vote.
+//! So it keeps voting until a quorum of the remaining voters reports the removal, which each does only after storing
+//! it. That needs the removal in its own log, because a forced member's report must stop it at once.
 //!
 //! A forced member polls the members that it forced out, to learn whether one of them was forced too. Neither of two
 //! forced members would dial the other otherwise.
@@ -21,6 +25,8 @@ use std::sync::Arc;
 
 /// How long a removed member keeps answering its peers, so that they learn that the removal is committed (PP-52).
 pub const LINGER_MS: u64 = 1_000;
+/// How long it keeps voting at most, while no quorum of the remaining voters has stored the removal.
+pub const REMOVAL_TIMEOUT_MS: u64 = 60_000;
 /// The pause between two polls of a former peer, while this member is the only voter.
 pub const POLL_MS: u64 = 1_000;
 /// The same once the cluster has more voters. The former peer is probably gone for good.
@@ -52,6 +58,8 @@ pub enum Effect {
     Poll(FormerPeer),
     /// Stop serving clients. The peer is None if the removal was applied from this member's own log.
     Removed(Option<MemberId>),
+    /// Tell the operator that the exit is delayed. These voters have not reported the removal.
+    Delayed(Vec<MemberId>),
     /// The process may exit.
     Exit,
 }
@@ -64,7 +72,8 @@ enum Phase {
     },
     Admitted,
     Leaving {
-        until_ms: u64,
+        since_ms: u64,
+        is_delayed: bool,
     },
     Gone,
 }
@@ -80,6 +89,11 @@ pub struct Participation {
     is_agreed_on: bool,
     /// Whether the log may have starts of a copy. Only a peer can then tell that data is lost.
     has_foreign_starts: bool,
+    /// Whether the log has an entry that removes this member.
+    has_logged_removal: bool,
+    /// The peers that have reported the removal of this member.
+    reporters: BTreeSet<MemberId>,
+    has_stopped_raft: bool,
     now_ms: u64,
     /// When each former peer is polled next; None while a poll is in flight.
     polls: BTreeMap<MemberId, Option<u64>>,
@@ -97,6 +111,9 @@ impl Participation {
             published: None,
             is_agreed_on: false,
             has_foreign_starts: false,
+            has_logged_removal: false,
+            reporters: BTreeSet::new(),
+            has_stopped_raft: false,
             phase: Phase::Asking {
                 unanswered,
                 until_ms: now_ms.saturating_add(REPLAY_TIMEOUT_MS),
@@ -122,19 +139,23 @@ impl Participation {
         self.has_foreign_starts = true;
     }
 
+    /// Whether the log has an entry that removes this member, committed or not. Call it before [`heard`](Self::heard).
+    pub fn logged_removal(&mut self, is_logged: bool) {
+        self.has_logged_removal = is_logged;
+    }
+
     /// The replicated state changed.
     pub fn changed(&mut self, published: Arc<Published>) {
         let own = self.config.member;
         let known = published.incarnations.get(&own);
         self.is_agreed_on |= known == Some(&self.config.incarnation);
-        if published.removed.contains(&own) {
+        let has_lost = known.is_some_and(|known| self.config.incarnation.has_lost(*known));
+        self.published = Some(published);
+        if self.has_applied_removal() {
             self.leave(None);
-        } else if !self.has_foreign_starts
-            && known.is_some_and(|known| self.config.incarnation.has_lost(*known))
-        {
+        } else if has_lost && !self.has_foreign_starts {
             self.lose_data();
         }
-        self.published = Some(published);
     }
 
     /// A peer has answered, or is unreachable.
@@ -151,7 +172,13 @@ impl Participation {
             unanswered.remove(&peer);
         }
         match verdict {
-            Verdict::Removed if self.is_known(peer) => self.leave(Some(peer)),
+            Verdict::Removed | Verdict::ForcedOut if self.is_known(peer) => {
+                if verdict == Verdict::ForcedOut {
+                    self.stop_raft(peer);
+                }
+                self.reporters.insert(peer);
+                self.leave(Some(peer));
+            }
             Verdict::LostData if self.is_known(peer) => self.lose_data(),
             _ => {}
         }
@@ -209,21 +236,67 @@ impl Participation {
                     self.effects.push(Effect::Rule(Ruling::Admitted));
                 }
             }
-            (Phase::Leaving { until_ms }, _) if now_ms >= *until_ms => {
-                self.phase = Phase::Gone;
-                self.effects.push(Effect::Exit);
-            }
+            (
+                &mut Phase::Leaving {
+                    since_ms,
+                    is_delayed,
+                },
+                _,
+            ) => self.exit_when_due(since_ms, is_delayed),
             _ => {}
         }
     }
 
+    fn exit_when_due(&mut self, since_ms: u64, was_delayed: bool) {
+        let waited_ms = self.now_ms - since_ms;
+        if waited_ms >= REMOVAL_TIMEOUT_MS || !self.is_needed() {
+            // Raft records a peer's report, because the next start could not tell from the state.
+            if let Some(&peer) = self.reporters.first()
+                && !self.has_applied_removal()
+            {
+                self.stop_raft(peer);
+            }
+            if waited_ms >= LINGER_MS {
+                self.phase = Phase::Gone;
+                self.effects.push(Effect::Exit);
+            }
+        } else if waited_ms >= LINGER_MS && !was_delayed {
+            self.phase = Phase::Leaving {
+                since_ms,
+                is_delayed: true,
+            };
+            let silent = self.silent_voters().collect();
+            self.effects.push(Effect::Delayed(silent));
+        }
+    }
+
+    /// Whether this removed member may vote, and no quorum of the remaining voters has stored its removal.
+    fn is_needed(&self) -> bool {
+        let (voters, silent) = (self.other_voters().count(), self.silent_voters().count());
+        (self.has_logged_removal || self.has_applied_removal())
+            && !self.has_stopped_raft
+            && voters - silent <= voters / 2
+    }
+
+    fn has_applied_removal(&self) -> bool {
+        let published = self.published.as_ref();
+        published.is_some_and(|it| it.removed.contains(&self.config.member))
+    }
+
+    fn other_voters(&self) -> impl Iterator<Item = MemberId> {
+        let members = self.published.iter().flat_map(|it| &it.members);
+        let voters = members.filter(|it| !it.is_learner && it.id != self.config.member.0);
+        voters.map(|it| MemberId(it.id))
+    }
+
+    /// The other voters that have not reported the removal of this member.
+    fn silent_voters(&self) -> impl Iterator<Item = MemberId> {
+        self.other_voters()
+            .filter(|it| !self.reporters.contains(it))
+    }
+
     fn is_sole_voter(&self) -> bool {
-        let members = self
-            .published
-            .iter()
-            .flat_map(|published| &published.members);
-        let mut voters = members.filter(|member| !member.is_learner);
-        voters.all(|voter| voter.id == self.config.member.0)
+        self.other_voters().next().is_none()
     }
 
     /// The former peers that are polled: those whose URLs no member has taken.
@@ -257,16 +330,22 @@ impl Participation {
         if matches!(self.phase, Phase::Leaving { .. } | Phase::Gone) {
             return;
         }
-        if by.is_none() && !self.is_admitted() {
-            // The last voter may need this member's vote to learn that the removal is committed.
-            self.effects.push(Effect::Rule(Ruling::Admitted));
+        match by {
+            Some(peer) if !self.is_needed() => self.stop_raft(peer),
+            _ if !self.is_admitted() => self.effects.push(Effect::Rule(Ruling::Admitted)),
+            _ => {}
         }
         self.phase = Phase::Leaving {
-            until_ms: self.now_ms.saturating_add(LINGER_MS),
+            since_ms: self.now_ms,
+            is_delayed: false,
         };
-        let stop_raft = by.map(|peer| Effect::Rule(Ruling::RemovedBy(peer)));
-        self.effects.extend(stop_raft);
         self.effects.push(Effect::Removed(by));
+    }
+
+    fn stop_raft(&mut self, by: MemberId) {
+        if !std::mem::replace(&mut self.has_stopped_raft, true) {
+            self.effects.push(Effect::Rule(Ruling::RemovedBy(by)));
+        }
     }
 
     fn lose_data(&mut self) {

@@ -87,6 +87,17 @@ pub fn removed(by: Option<MemberId>) {
     );
 }
 
+/// This removed member keeps voting, because these voters have not reported its removal.
+pub(crate) fn exit_delayed(voters: &[MemberId]) {
+    let voters: Vec<String> = voters.iter().map(ToString::to_string).collect();
+    tracing::warn!(
+        ?voters,
+        "timeout-seconds" = crate::participation::REMOVAL_TIMEOUT_MS / 1_000,
+        remedy = "start these voters, and keep this member's data until they have a leader",
+        "this removed member keeps voting until a quorum of the remaining voters has stored its removal"
+    );
+}
+
 /// The etcd members run these releases, which apply some requests differently.
 pub(crate) fn patches_disagree(
     releases: &std::collections::BTreeSet<rusd_proto::release::Release>,

@@ -7,8 +7,10 @@ use crate::MemberId;
 pub enum Verdict {
     /// It accepted this member, refused it for another reason, or is unreachable at all of its URLs.
     NoObjection,
-    /// It has removed this member, by a membership change or by `--force-new-cluster`.
+    /// It has stored the removal of this member. etcd and release 1.3.0 say this after `--force-new-cluster` too.
     Removed,
+    /// The same, and `--force-new-cluster` has parted the two. This member must not vote again.
+    ForcedOut,
     /// It knows this member by data that this member does not have.
     LostData,
 }

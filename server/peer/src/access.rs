@@ -156,6 +156,12 @@ impl PeerServer {
         }
     }
 
+    /// Whether a force, and no membership change, explains why a caller is refused as removed.
+    pub(super) fn is_from_forced_out(&self, headers: &HeaderMap) -> bool {
+        let sender = handshake::sender(headers);
+        sender.is_some_and(|it| self.peers.has_forced_out(it) || !self.was_removed(it))
+    }
+
     fn was_removed(&self, member: MemberId) -> bool {
         let published = self.api.context().published.load();
         published.removed.contains(&member)

@@ -165,7 +165,7 @@ impl Identity {
     /// The headers of a request to a member that this one has forced out.
     pub(super) fn of_request_to_former(&self, to: MemberId) -> HeaderMap {
         let mut headers = self.of_request(to);
-        headers.insert(FORCED_OUT, HeaderValue::from_static("1"));
+        mark_forced_out(&mut headers);
         headers
     }
 
@@ -239,6 +239,11 @@ pub fn is_rusd(headers: &HeaderMap) -> bool {
 /// Whether the other side is a build of rusd without apply modes.
 pub(super) fn lacks_modes(headers: &HeaderMap) -> bool {
     is_rusd(headers) && !headers.contains_key(HAS_MODES)
+}
+
+/// Says that the sender has forced the addressee out.
+pub(super) fn mark_forced_out(headers: &mut HeaderMap) {
+    headers.insert(FORCED_OUT, HeaderValue::from_static("1"));
 }
 
 /// Whether the sender says that it has forced the addressee out.

@@ -161,6 +161,10 @@ impl Peers {
         !self.former.is_empty()
     }
 
+    pub(super) fn has_forced_out(&self, peer: MemberId) -> bool {
+        self.former.iter().any(|it| it.id == peer)
+    }
+
     /// A caller that this member has removed says that it has forced this member out too. That counts only with the key
     /// that the peer had pinned.
     pub(super) fn forced_out_by(&self, peer: MemberId, signer: PublicKey) {

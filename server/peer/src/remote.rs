@@ -133,7 +133,7 @@ enum StreamEnd {
         cluster: String,
     },
     #[error("the peer reports that this member was removed from the cluster")]
-    Removed,
+    Removed(Verdict),
     #[error("the peer reports that this member has lost its data")]
     KnowsMore,
     #[error("it is etcd {version}: {reason}")]
@@ -344,7 +344,7 @@ impl Remote {
                 Ordering::Relaxed,
             );
             match end {
-                StreamEnd::Removed => self.report(Verdict::Removed).await,
+                StreamEnd::Removed(verdict) => self.report(verdict).await,
                 StreamEnd::KnowsMore => self.report(Verdict::LostData).await,
                 // The position counts up from 0, so every URL has been tried.
                 _ if at.saturating_add(1) >= self.url_count() => {
@@ -410,7 +410,11 @@ impl Remote {
                 .identity
                 .is_removed_by(status, response.headers())
             {
-                return Err(StreamEnd::Removed);
+                let verdict = match handshake::has_forced_out(response.headers()) {
+                    true => Verdict::ForcedOut,
+                    false => Verdict::Removed,
+                };
+                return Err(StreamEnd::Removed(verdict));
             }
             let cluster = events::cluster_text(response.headers());
             let headers = response.headers().clone();

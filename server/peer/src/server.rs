@@ -120,7 +120,11 @@ impl PeerServer {
         if let Some(times) = self.told.due(reason, 1) {
             events::rejected(&self.identity, request, refusal, times);
         }
-        text(refusal.status, format!("{reason}\n"))
+        let mut response = text(refusal.status, format!("{reason}\n"));
+        if refusal == handshake::REMOVED && self.is_from_forced_out(request) {
+            handshake::mark_forced_out(response.headers_mut());
+        }
+        response
     }
 
     /// Checks the caller, and only then runs the route.

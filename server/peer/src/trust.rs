@@ -22,7 +22,7 @@ impl Verdicts {
         match (&self.0, verdict) {
             // The actor refuses it only after it has stopped.
             (Some(port), _) => drop(port.deliver(PeerVerdict { peer, verdict })),
-            (None, Verdict::Removed) => shared.is_told_of_removal(peer).await,
+            (None, Verdict::Removed | Verdict::ForcedOut) => shared.is_told_of_removal(peer).await,
             (None, Verdict::LostData) => shared.is_told_of_loss(peer),
             (None, Verdict::NoObjection) => {}
         }
@@ -30,7 +30,7 @@ impl Verdicts {
 
     /// Reports that a caller says it has forced this member out. If the queue is full, its next poll says so again.
     pub(super) fn forced_out_by(&self, peer: MemberId) {
-        let verdict = Verdict::Removed;
+        let verdict = Verdict::ForcedOut;
         if let Some(port) = &self.0 {
             let _full = port.tell(PeerVerdict { peer, verdict });
         }
@@ -54,7 +54,7 @@ pub async fn poll_former_peers(
                 .iter()
                 .map(|url| has_removed_us(&shared, peer, url, &logged));
             let verdict = match join_all(answers).await.contains(&Some(true)) {
-                true => Verdict::Removed,
+                true => Verdict::ForcedOut,
                 false => Verdict::NoObjection,
             };
             let _stopped = verdicts.deliver(PeerVerdict { peer, verdict });

@@ -168,6 +168,7 @@ fn options(flags: &Flags, connections_max: usize) -> ServeOptions {
                 .unwrap_or(KEEPALIVE_MIN_TIME),
         },
         connections: Arc::new(Semaphore::new(connections_max)),
+        closes: Default::default(),
     }
 }
 

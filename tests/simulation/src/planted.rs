@@ -55,6 +55,8 @@ pub enum Planted {
     InstallWithoutOffer,
     /// The sender's core does not report a failed transfer to Raft.
     UnreportedSnapshotFailure,
+    /// A removed member exits after a second, although the remaining voters have not stored its removal.
+    ExitWithoutQuorum,
     /// No pin expires.
     PinNeverReleased,
     /// The recovery decision takes the log's term at the installed index for the snapshot's.

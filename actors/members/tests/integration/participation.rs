@@ -2,7 +2,8 @@
 //!
 //! The member is 1, at time 0, with a timeout of 2,000 ms. Member N has the peer URL `N`. Commands:
 //! `start [peers=2/3] [former=2/3]`, `changed [voters=1/2] [learners=3] [removed=4] [incarnation=N] [url=N]` (this
-//! start is incarnation 5; learners are at `url` if it is given), `heard ID ok|removed|lost` and `tick MS`.
+//! start is incarnation 5; learners are at `url` if it is given), `heard ID ok|removed|forced|lost`,
+//! `logged true|false` (whether the log has its removal) and `tick MS`.
 
 use goldenscript::{Command, Context};
 use rusd_kit::Args;
@@ -71,12 +72,14 @@ impl goldenscript::Runner for Runner {
         match args.name() {
             "start" => {}
             "changed" => core.changed(Arc::new(published(&args))),
+            "logged" => core.logged_removal(args.word(0) == "true"),
             "tick" => core.tick(args.number(0)),
             "heard" => core.heard(PeerVerdict {
                 peer: MemberId(args.number(0)),
                 verdict: match args.word(1) {
                     "ok" => Verdict::NoObjection,
                     "removed" => Verdict::Removed,
+                    "forced" => Verdict::ForcedOut,
                     "lost" => Verdict::LostData,
                     other => return Err(format!("unknown verdict {other}").into()),
                 },
@@ -97,6 +100,7 @@ impl goldenscript::Runner for Runner {
 
 rusd_kit::run_dir!("tests/participation/scripts", Runner(None), [
     o_16_a_forced_member_polls_its_former_peers
+    pr_07_a_removed_voter_waits_for_the_remaining_quorum
     pr_07_a_starting_member_asks_every_peer
     pr_07_lost_data
     pr_07_removal

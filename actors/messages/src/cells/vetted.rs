@@ -13,6 +13,8 @@ pub struct Decisions {
     pub claims: Option<Claims>,
     /// Whether the log has an admission for this member. The numbers of its starts may then stem from a copy.
     pub was_admitted: bool,
+    /// Whether the log has an entry that removes this member. It may be uncommitted.
+    pub has_own_removal: bool,
     /// The processes that are on another fork.
     pub forked: BTreeMap<MemberId, Incarnation>,
     /// For each member with an admission, the only process whose streams may stay open.

@@ -168,6 +168,7 @@ impl Core {
         // 1. Persist.
         if let Some(index) = ready.conf_change {
             self.vote.last_conf_change = index.0;
+            self.publish_vetting();
         }
         if let Some(hard_state) = &ready.hard_state {
             self.vote.term = hard_state.term;

@@ -515,6 +515,7 @@ impl Core {
         self.collecting.conf = Some(Box::new(self.gate.membership().conf().clone()));
         self.collecting.must_sync = true;
         self.collecting.ready = self.newest_ready;
+        self.publish_vetting();
         self.advance_applied();
     }
 

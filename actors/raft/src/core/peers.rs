@@ -285,6 +285,8 @@ impl Core {
             .vetting
             .counts(self.config.member, self.gate.committed());
         self.gate.set_excluded(!counts);
-        self.status.vetted.set(self.vetting.decisions(self.now_ms));
+        let mut decisions = self.vetting.decisions(self.now_ms);
+        decisions.has_own_removal = self.was_removed || self.gate.membership().has_my_removal();
+        self.status.vetted.set(decisions);
     }
 }

@@ -119,10 +119,6 @@ impl Gate {
             | MsgRequestPreVote
             | MsgRequestVoteResponse
             | MsgRequestPreVoteResponse => {
-                // An addition of raft-rs, which etcd does not know: what the other one has committed. It would be read
-                // in one piece.
-                message.commit = 0;
-                message.commit_term = 0;
                 // A leader that hands over has its successor campaign in the next term. Only that comes before the end
                 // of its own.
                 if message.term != self.raft().term + 1 {

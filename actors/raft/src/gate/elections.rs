@@ -5,7 +5,8 @@ use crate::core::CoreConfig;
 use crate::limits;
 use raft::eraftpb::{Message, MessageType};
 use raft::{INVALID_ID, StateRole};
-use rusd_messages::MemberId;
+use rusd_messages::{Index, MemberId};
+use std::mem::take;
 
 /// See the module.
 pub(super) struct Elections {
@@ -134,14 +135,37 @@ impl Gate {
         raft.msgs.push(response);
     }
 
-    /// Takes the commit index from an admitted `MsgTimeoutNow`. That message may overtake the append which commits the
-    /// leader's removal. The successor would then need a quorum of the old voters, and its new term would reject the
-    /// append.
-    pub(super) fn learn_commit(&mut self, message: &Message) {
-        if message.get_msg_type() == MessageType::MsgTimeoutNow {
-            // An entry of the leader's own term proves that the logs match through it.
-            let log = &mut self.node.raft.raft_log;
-            log.maybe_commit(message.commit, message.term);
+    /// Takes the commit of a removal from an admitted message that is no append. Without it, this member would need a
+    /// quorum of the former voters.
+    pub(super) fn learn_commit(&mut self, message: &mut Message) {
+        use MessageType::*;
+        match message.get_msg_type() {
+            // It may overtake the append which commits the leader's removal. The new term would reject that append.
+            MsgTimeoutNow => {
+                // An entry of the leader's own term proves that the logs match through it.
+                let log = &mut self.node.raft.raft_log;
+                log.maybe_commit(message.commit, message.term);
+            }
+            MsgRequestVote
+            | MsgRequestPreVote
+            | MsgRequestVoteResponse
+            | MsgRequestPreVoteResponse => self.learn_commit_from_vote(message),
+            _ => {}
+        }
+    }
+
+    /// A vote names the sender's last committed entry, unless it is etcd's. raft-rs must not see that, because it would
+    /// read all newly committed entries at once.
+    fn learn_commit_from_vote(&mut self, vote: &mut Message) {
+        let (index, term) = (take(&mut vote.commit), take(&mut vote.commit_term));
+        let has_removal = (self.membership).has_removal_in(self.committed(), Index(index));
+        if !has_removal || term == 0 || self.leads() {
+            return;
+        }
+        let raft = &mut self.node.raft;
+        if raft.raft_log.maybe_commit(index, term) && raft.state != StateRole::Follower {
+            // The voters must not change during an election.
+            raft.become_follower(raft.term, INVALID_ID);
         }
     }
 

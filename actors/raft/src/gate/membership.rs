@@ -135,6 +135,12 @@ impl Membership {
         self.unapplied.iter().any(|change| change.takes_my_vote)
     }
 
+    /// Whether a change in the log removes this member.
+    pub(crate) fn has_my_removal(&self) -> bool {
+        let mut changes = self.unapplied.iter();
+        changes.any(|change| change.takes_my_vote && change.is_removal)
+    }
+
     /// Whether a change at or below `committed` takes this member's vote, and waits to be applied.
     pub(crate) fn leaves_through(&self, committed: Index) -> bool {
         let mut changes = self.unapplied.iter();

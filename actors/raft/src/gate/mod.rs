@@ -137,7 +137,7 @@ impl Gate {
     pub(crate) fn step(&mut self, mut message: Message) -> Result<(), Refusal> {
         let from = message.from;
         let admitted = self.admit(&mut message);
-        let taken = match admitted.map(|()| self.learn_commit(&message)) {
+        let taken = match admitted.map(|()| self.learn_commit(&mut message)) {
             Err(refusal) => Err(refusal),
             Ok(()) if self.is_early(&message) => {
                 self.early_call = Some(message);

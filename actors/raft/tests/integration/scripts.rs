@@ -264,6 +264,7 @@ impl World {
                 "index" => message.index = value.parse()?,
                 "prev-term" => message.log_term = value.parse()?,
                 "commit" => message.commit = value.parse()?,
+                "commit-term" => message.commit_term = value.parse()?,
                 "to" => message.to = member(value),
                 "because" => message.context = value.to_owned().into(),
                 "reject-hint" => {
@@ -611,6 +612,7 @@ rusd_kit::run_dir!("tests/scripts", World::default(), [
     a_member_that_has_lost_entries
     a_leader_whose_disk_hangs
     a_leaders_own_proposals
+    a_removal_is_learned_from_a_vote
     a_removal_waits_for_its_commit_index
     a_removed_leader_calls_its_successor
     a_restart_goes_by_the_members_table

@@ -37,6 +37,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use keepalive::{KeepAlivePolicy, PolicedIo};
 use reserve::{Permit, Reserve, Slot};
+use rusd_messages::cells::vitals::Flag;
 use rusd_messages::{MemoryBudget, Seldom};
 use std::convert::Infallible;
 use std::fs::Permissions;
@@ -290,6 +291,8 @@ pub struct ServeOptions {
     pub keep_alive: KeepAlivePolicy,
     /// Open connections at most, over all listeners (V-11).
     pub connections: Arc<Semaphore>,
+    /// Raised after the stop, it closes the connections that still have open calls.
+    pub closes: Arc<Flag>,
 }
 
 /// What serves the requests of one connection.
@@ -547,7 +550,10 @@ impl<S: ConnectionService> Serving<S> {
                     return;
                 }
                 connection.as_mut().graceful_shutdown();
-                calls.drive(connection).await
+                tokio::select! {
+                    served = calls.drive(connection) => served,
+                    () = self.options.closes.raised() => return,
+                }
             }
             served = serving => served,
         };

@@ -8,6 +8,7 @@ pub mod leases;
 pub mod roster;
 
 use crate::clock::Micros;
+use crate::member::disks::Disks;
 use bytes::Bytes;
 use consensus::Consensus;
 use leases::Promises;
@@ -207,13 +208,23 @@ impl Checks {
         self.forced = Some(kept);
     }
 
-    /// A member may vote from now on. The forced member is always reachable, so no other one that knows it may.
-    pub fn admitted(&self, member: MemberId, peers: &BTreeSet<MemberId>) {
-        // A wiped initial member knows only the other initial members.
-        let may_vote = self
-            .forced
-            .is_none_or(|kept| kept == member || !peers.contains(&kept));
-        assert!(may_vote, "{member} was forced out, and may vote");
+    /// Whether a member that starts on these disks must not vote: it was forced out, and they name the forced member,
+    /// which is always reachable. Disks that end before its addition are the same with and without the force.
+    pub fn must_not_vote(&self, disks: &Disks) -> bool {
+        let Some(kept) = self.forced.filter(|kept| *kept != disks.id) else {
+            return false;
+        };
+        let added = self.states.iter().position(|it| it.roster.has(kept));
+        let added = added.unwrap();
+        disks.engine.durable_applied() >= added as u64
+            || disks.log.term(added as u64) == Some(self.log[added - 1].term.0)
+    }
+
+    /// Somebody takes a member for the leader. That holds for no member that was forced out, whatever it knows.
+    pub fn leads(&mut self, term: Term, leader: MemberId) {
+        let may_lead = self.forced.is_none_or(|kept| kept == leader);
+        assert!(may_lead, "{leader} was forced out, and leads");
+        self.consensus.leads(term, leader);
     }
 
     fn apply_to_model(&mut self, entry: &CommittedEntry, now_us: Micros) -> Option<Expected> {

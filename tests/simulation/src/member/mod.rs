@@ -120,7 +120,7 @@ impl Process {
         let clock = read_lease::clock(host);
         let mut process = Self {
             identity,
-            supervision: Supervision::start(disks, &machine, clock.shows_ms(host.now_us())),
+            supervision: Supervision::start(disks, &machine, clock.shows_ms(host.now_us()), host),
             consistency: consistency::Consistency::start(
                 disks.id,
                 clock.shows_ms(host.now_us()),

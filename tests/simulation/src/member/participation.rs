@@ -5,6 +5,7 @@ use super::message::Message;
 use super::{ELECTION_MS, Process};
 use crate::host::Host;
 use crate::network::Party;
+use crate::planted::Planted;
 use rusd_members::participation::{Effect, Participation, ParticipationConfig};
 use rusd_messages::MemberId;
 use rusd_messages::participation::Ruling;
@@ -16,10 +17,11 @@ pub struct Supervision {
     pub may_exit: bool,
     /// It knows of its removal.
     pub is_removed: bool,
+    must_not_vote: bool,
 }
 
 impl Supervision {
-    pub fn start(disks: &Disks, machine: &StateMachine, now_ms: u64) -> Self {
+    pub fn start(disks: &Disks, machine: &StateMachine, now_ms: u64, host: &Host) -> Self {
         let stored = machine.members().list().iter().map(|member| member.id);
         let peers = stored.chain(disks.log.durable_members());
         let config = ParticipationConfig {
@@ -34,6 +36,7 @@ impl Supervision {
             core: Participation::new(config, now_ms),
             may_exit: false,
             is_removed: false,
+            must_not_vote: host.checks.must_not_vote(disks),
         }
     }
 }
@@ -50,27 +53,30 @@ impl Process {
                 }
                 core.changed(published.clone());
             }
-            Message::Verdict(verdict) => core.heard(*verdict),
+            Message::Verdict(verdict) => {
+                core.logged_removal(self.status.vetted.read(|it| it.has_own_removal));
+                core.heard(*verdict);
+            }
             _ => {}
         }
-        // A member that has never had a log cannot campaign. It can only vote for one that has passed this check.
-        let has_configuration = !core.config().peers.is_empty();
+        let member = self.identity.member;
         for effect in core.effects() {
             match effect {
                 Effect::Rule(ruling) => {
-                    if ruling == Ruling::Admitted && has_configuration {
-                        let peers = &core.config().peers;
-                        host.checks.admitted(self.identity.member, peers);
-                    }
+                    let is_wrong = ruling == Ruling::Admitted && self.supervision.must_not_vote;
+                    assert!(!is_wrong, "{member} was forced out, and may vote");
                     host.send(Party::Members, Party::Raft, Message::Ruling(ruling));
                 }
                 Effect::Removed(_) => {
-                    let member = self.identity.member;
                     let was_removed = host.checks.roster().has_removed(member);
                     assert!(was_removed, "{member} stops, and was not removed");
                     (self.serves, self.supervision.is_removed) = (false, true);
                 }
                 Effect::Exit => self.supervision.may_exit = true,
+                Effect::Delayed(_) => {
+                    host.mark("exits delayed for the remaining voters");
+                    self.supervision.may_exit = host.has(Planted::ExitWithoutQuorum);
+                }
                 Effect::Poll(_) => {}
             }
         }

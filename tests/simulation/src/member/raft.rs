@@ -215,7 +215,7 @@ impl Process {
             }
             Effect::RoleChanged(role) => {
                 if let Some(leader) = role.leader {
-                    host.checks.consensus.leads(role.term, leader);
+                    host.checks.leads(role.term, leader);
                 }
                 for to in [Party::Lease, Party::Compactor, Party::Members] {
                     host.send(Party::Raft, to, Message::Role(role));

@@ -165,9 +165,7 @@ impl World {
             .process(other)
             .is_some_and(|it| it.peers.has_removed(own.member) && self.can_dial(member, other));
         let verdict = match verdict {
-            _ if is_removed && (!self.may_leave() || self.is_contradicted(own)) => {
-                Verdict::NoObjection
-            }
+            _ if is_removed && self.is_contradicted(own) => Verdict::NoObjection,
             _ if is_removed => Verdict::Removed,
             Some(verdict) => verdict,
             None => return,
@@ -196,27 +194,10 @@ impl World {
         let is_stranded = roster.has_removed(id(member))
             && process.supervision.core.is_admitted()
             && !current.any(|peer| process.peers.lists(peer));
-        if (process.supervision.may_exit || is_stranded) && self.may_leave() {
+        if process.supervision.may_exit || is_stranded {
             self.host.mark("members left");
             self.members[member].is_retired = true;
             self.crash(member);
         }
-    }
-
-    /// Of two voters, the one that stays needs the other's vote until it knows for good of the removal. Nothing but
-    /// `--force-new-cluster` helps if that one is gone by then, so here it waits. The same holds for more voters, if
-    /// those that stay and have their data are no quorum of the former ones.
-    fn may_leave(&self) -> bool {
-        let roster = self.host.checks.roster();
-        let voters = roster.voters();
-        let disks = voters
-            .iter()
-            .map(|it| &self.members[number(MemberId(*it))].disks);
-        if voters.len() == 1 {
-            return disks.clone().all(|it| it.knows_of(roster.index));
-        }
-        let mut kept = disks.filter(|it| !it.is_wiped);
-        kept.clone().count() > roster.former_voters.len() / 2
-            || kept.all(|it| it.knows_of(roster.index))
     }
 }

@@ -23,6 +23,7 @@ use crate::network::{MemberNumber, id};
 use crate::seeds::Report;
 use crate::weather::Weather;
 use operator::Operator;
+use rusd_members::participation::REMOVAL_TIMEOUT_MS;
 
 /// How long clients are busy and things go wrong.
 const TROUBLE_MS: u64 = 40_000;
@@ -143,6 +144,9 @@ impl World {
         if self.host.has_read_leases && self.host.checks.last() > applied {
             self.check_read_leases();
         }
+        if self.host.checks.roster().index > applied {
+            self.hide_removal(member);
+        }
     }
 
     fn process(&self, member: MemberNumber) -> Option<&Process> {
@@ -224,6 +228,7 @@ impl World {
     /// Lets everything come to rest, and compares each member with the model.
     fn settle(&mut self) {
         self.run_while(CONVERGENCE_MS, Self::disagreement);
+        self.run_while(REMOVAL_TIMEOUT_MS + 1_000, Self::delayed_exit);
         self.run_while(REST_MS, Self::unanswered);
         for member in &self.members {
             member.check(&mut self.host.checks);
@@ -248,6 +253,7 @@ impl World {
             let wrong = match process {
                 None if !checks.roster().has(disks.id) => continue,
                 None => "does not run",
+                Some(process) if process.supervision.is_removed => continue,
                 Some(_) if checks.roster().has_removed(disks.id) => "was removed, and goes on",
                 Some(process) if process.status.leader().is_none() => "has no leader",
                 Some(process) if process.mvcc.shown.applied_index() < checks.last() => "is behind",
@@ -261,6 +267,13 @@ impl World {
         }
         let leases = &checks.model().leases;
         (!leases.is_empty()).then(|| format!("leases {leases:?} do not end"))
+    }
+
+    /// None if each member that knows of its removal has exited. It waits in vain if the voters that it knows have left.
+    fn delayed_exit(&self) -> Option<String> {
+        let mut processes = self.members.iter().filter_map(|it| it.process.as_ref());
+        let removed = processes.find(|it| it.supervision.is_removed)?;
+        Some(format!("{} does not exit", removed.identity.member))
     }
 
     /// None if every request is answered and every event seen.

@@ -7,6 +7,7 @@ use crate::member::api::Ask;
 use crate::member::disks::Fault;
 use crate::member::stalls::{STALLS, Stall};
 use crate::network::{MEMBERS_MAX, MemberNumber, id, number};
+use rusd_messages::MemberId;
 
 /// How long a cut or a fault of a disk lasts at most.
 const LASTS_MS_MAX: u64 = 6_000;
@@ -82,6 +83,20 @@ impl World {
                 }
             }
             _ => self.cut(victim, any, until_us),
+        }
+    }
+
+    /// A member is the first to apply a membership change. If that removes one of an even number of voters, another
+    /// voter may crash before it learns of the commit. It may then need the removed one.
+    pub(super) fn hide_removal(&mut self, first: MemberNumber) {
+        let roster = self.host.checks.roster();
+        let (mut voters, former) = (roster.voters(), roster.former_voters.len());
+        let is_risky = voters.len() < former && former.is_multiple_of(2);
+        voters.retain(|it| *it != id(first).0);
+        if is_risky && !voters.is_empty() && self.host.fails(50) {
+            let victim = number(MemberId(self.host.random.pick(&voters)));
+            self.host.mark("crashes at the commit of a removal");
+            self.crash_for(victim, LASTS_MS_MAX);
         }
     }
 

@@ -112,6 +112,11 @@ fn old_members_that_vouch_for_each_other_after_a_forced_recovery() {
 }
 
 #[test]
+fn a_removed_voter_that_exits_too_early() {
+    is_found(ExitWithoutQuorum, &["has no leader"]);
+}
+
+#[test]
 fn a_message_that_is_attributed_to_another_process() {
     is_found(SenderMisnamed, &["a false fork"]);
 }
