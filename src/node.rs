@@ -32,7 +32,7 @@ pub(crate) use adoption::adopt;
 pub(crate) use auth::signing_keys;
 use bootstrap::{Beginning, BootstrapError, BootstrapParts};
 use disk_monitor::{DiskMonitor, Files};
-use graph::{Graph, Unlinked};
+use graph::Graph;
 pub(crate) use initial_root::InitialRoot;
 pub(crate) use membership::Membership;
 use parts::RequestParts;
@@ -43,8 +43,7 @@ use rusd_api::stalls::Stalls;
 use rusd_api::{Api, Context, context};
 use rusd_disk::{DataDir, Disk, DiskError, PromiseMarker, Unstarted};
 use rusd_messages::mvcc::Defragment;
-use rusd_messages::ticker::StartTicking;
-use rusd_messages::{Clock, Dropped, Pending, Port, Proposer, Renewer, Reply, Stop};
+use rusd_messages::{Dropped, MemoryBudget, Pending, Port, Proposer, Renewer, Reply, Stop};
 use rusd_net::tls::Connector;
 use rusd_peer::PeerServer;
 use rusd_proto::member_json::MemberJson;
@@ -126,8 +125,6 @@ pub struct Node {
     marker: PromiseMarker,
     monitor: DiskMonitor,
     intent: rusd_state::intent::IntentView,
-    /// Dropping it ends the clock.
-    _clock: (Arc<()>, flume::Sender<()>),
 }
 
 impl Node {
@@ -137,6 +134,7 @@ impl Node {
         parts: NodeParts,
         data_dir: &DataDir,
         connector: Connector,
+        budget: &'static MemoryBudget,
     ) -> Result<Self, NodeError> {
         let NodeParts {
             log,
@@ -149,7 +147,7 @@ impl Node {
             peers,
             backup,
         } = parts;
-        let auth = auth::AuthParts::load(auth).map_err(NodeError::Credentials)?;
+        let auth = auth::AuthParts::load(auth, budget).map_err(NodeError::Credentials)?;
         let introduce = |own| peering::introduction(&peers, &requests, own, &connector);
         let segment_bytes = log.segment_bytes;
         let (mut disk, listed, previous) =
@@ -164,28 +162,23 @@ impl Node {
         let (intent, has_grown) = (disk.machine.intent_view(), disk.has_grown);
         let (key, start) = (own.credential.clone(), (own, previous));
         rusd_process::metrics::show(facts, identity.member);
-        let (threads, clock) = (Threads::start()?, Clock::start());
-        let later = supervision::prepare(&actors.members, (&disk, key), &requests, clock);
+        let threads = Threads::start()?;
+        let later = supervision::prepare(&actors.members, (&disk, key), &requests, threads.clock);
         let marker = PromiseMarker::open(data_dir, actors.raft.read_lease)?;
         let backup = backup::prepare(backup, &disk, data_dir);
-        let actors = Unlinked::start(actors, auth, (disk, &later), &threads, clock, &marker)?;
-        let backup = backup.start(&actors, &threads, clock)?;
-        let monitor = DiskMonitor::start(files, &engines, identity.member, &actors)?;
-        let owner = Arc::default();
-        let timers = (&threads.timers, || StartTicking::new(clock, &owner));
-        let (ends, own) = supervision::start(later, &actors, timers, &requests, &monitor.budget);
-        let handover = actors.leadership.hand_over.clone();
-        let (tickers, graph) = (actors.tickers(), actors.link()?);
-        clock::start_tickers(clock, &tickers, &owner);
+        let (graph, raft) = Graph::start(actors, auth, (disk, &later), &threads, budget, &marker)?;
+        let backup = backup.start(&graph, &threads)?;
+        let monitor = DiskMonitor::start(files, &engines, identity.member, &graph)?;
+        let (ends, own) = supervision::start(later, &graph, &threads, &requests, &monitor.budget);
+        let handover = graph.ports.leadership.hand_over.clone();
+        graph.start_raft(raft, &threads);
         rewrite_if(has_grown, &graph);
-        let ticking = (owner, clock::start(clock, backup.ticks())?);
-        let stops = backup.with_stops(graph.stops());
-        let compactor = graph.compactor.configure.clone();
+        let stops = backup.with_stops(graph.ports.stops());
+        let compactor = graph.ports.compactor.configure.clone();
         let (peers, links, store) = ((peers, listed), (&graph, ends), (data_dir, engines));
-        let peering = Peering::start(peers, &requests, start, links, clock, store);
+        let peering = Peering::start(peers, &requests, start, links, store);
         backup.connect(&peering.peers);
-        let beside = (&monitor, &backup);
-        let api = api(requests, identity, graph, clock, &peering, beside)?;
+        let api = api(requests, identity, graph, &peering, (&monitor, &backup))?;
         let tuner = Tuner::start(api.clone(), compactor, data_dir.store.clone());
         data_dir.share();
         Ok(Self {
@@ -202,7 +195,6 @@ impl Node {
             marker,
             monitor,
             intent,
-            _clock: ticking,
         })
     }
 
@@ -343,7 +335,7 @@ async fn open_disk(
             // No start has begun while the state is fetched, and nobody asks which it is.
             let own = introduce((identity, Default::default(), key))?;
             bootstrap.gate.port.show_key(own.credential.clone());
-            rusd_peer::snapshot::rescue_for(&own, &damaged, &adopt).await?;
+            rusd_peer::snapshot::rescue(&own, &damaged, &adopt).await?;
             Unstarted::open(settings.clone(), data_dir, log, identity)?
         }
         opened => opened?,
@@ -377,7 +369,8 @@ fn millis(duration: Duration) -> u64 {
 /// Begins to rewrite the storage.
 fn rewrite_if(has_grown: bool, graph: &Graph) {
     let reply = Reply::ignored();
-    if has_grown && graph.mvcc.defragment.tell(Defragment { reply }).is_err() {
+    let defragment = &graph.ports.mvcc.defragment;
+    if has_grown && defragment.tell(Defragment { reply }).is_err() {
         warn!("failed to start defragmentation at startup");
     }
 }
@@ -387,7 +380,6 @@ fn api(
     parts: RequestParts,
     identity: Identity,
     graph: Graph,
-    clock: Clock,
     peering: &Peering,
     (monitor, backup): (&DiskMonitor, &backup::Running),
 ) -> Result<Arc<Api>, NodeError> {
@@ -402,8 +394,11 @@ fn api(
         strict_reconfig_check,
         learners_max,
     } = parts;
-    let publications = graph.publications;
-    let proposer = Proposer::new(graph.raft.propose, graph.request_ids.clone());
+    let (publications, ports, clock) = (graph.publications, graph.ports, graph.clock);
+    let proposer = Proposer::new(
+        ports.raft_deferring.propose.clone(),
+        graph.request_ids.clone(),
+    );
     let context = Context {
         cluster: identity.cluster,
         member: identity.member,
@@ -416,32 +411,22 @@ fn api(
         connections: graph.connections,
         strict_reconfig_check,
         learners_max,
-        guard: Guard::new(graph.credentials, publications.auth, publications.tokens)
-            .with_state_machine(graph.check_leases, publications.access_changes),
-        renewer: Renewer::new(publications.live_leases, graph.lease.keep_alive)
-            .with_confirmations(graph.urgent_reads),
+        guard: Guard::new(
+            graph.credentials,
+            publications.auth,
+            publications.tokens,
+            ports.mvcc.check_leases.clone(),
+            publications.access_changes,
+        ),
+        renewer: Renewer::new(publications.live_leases, ports.lease.keep_alive.clone()),
         limits,
         stalls: Stalls::watch(clock, graph.status.clone(), publications.ticked),
         clock,
+        budget: graph.budget,
         raft: graph.status,
         serving: Arc::new(watch::Sender::new(true)),
         stop_serving_on_defragment,
-        ports: context::Ports {
-            read_index: graph.raft.read_index,
-            propose_change: graph.raft.propose_change,
-            is_in_sync: graph.raft.is_in_sync,
-            ask_leader: peering.ask_leader.clone(),
-            transfer_leader: graph.raft.transfer_leader,
-            read: graph.read,
-            time_to_live: graph.lease.time_to_live,
-            list_leases: graph.lease.list,
-            lease_keys: graph.mvcc.lease_keys,
-            digest_at: graph.mvcc.digest_at,
-            pin: graph.mvcc.pin,
-            defragment: graph.mvcc.defragment,
-            raise_alarm: graph.members.raise_alarm,
-            watch: watch_ports(graph.watch),
-        },
+        ports: api_ports(&ports, peering),
         views: publications.views,
         applied: publications.applied,
         published: publications.published,
@@ -454,13 +439,31 @@ fn api(
     Ok(Arc::new(api.with_policies(policies)))
 }
 
-fn watch_ports(hub: rusd_watch::Ports) -> context::WatchPorts {
-    context::WatchPorts {
-        open: hub.open,
-        request: hub.request,
-        sink_ready: hub.sink_ready,
-        close: hub.close,
-        wake_through: hub.wake_through,
-        sink_limits: rusd_watch::limits::SINK,
+fn api_ports(ports: &graph::Ports, peering: &Peering) -> context::Ports {
+    let (raft, hub) = (ports.raft_deferring.clone(), ports.watch.clone());
+    let (lease, mvcc) = (ports.lease.clone(), ports.mvcc.clone());
+    context::Ports {
+        read_index: raft.read_index,
+        urgent_read_index: ports.urgent_reads.clone(),
+        propose_change: raft.propose_change,
+        is_in_sync: raft.is_in_sync,
+        ask_leader: peering.ask_leader.clone(),
+        transfer_leader: raft.transfer_leader,
+        read: ports.read.clone(),
+        time_to_live: lease.time_to_live,
+        list_leases: lease.list,
+        lease_keys: mvcc.lease_keys,
+        digest_at: mvcc.digest_at,
+        pin: mvcc.pin,
+        defragment: mvcc.defragment,
+        raise_alarm: ports.members.raise_alarm.clone(),
+        watch: context::WatchPorts {
+            open: hub.open,
+            request: hub.request,
+            sink_ready: hub.sink_ready,
+            close: hub.close,
+            wakes: Arc::new(Some(ports.wake.1.clone()).into()),
+            sink_limits: rusd_watch::limits::SINK,
+        },
     }
 }

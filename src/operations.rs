@@ -1,6 +1,7 @@
 //! What operators ask of the process beside serving: audit log, traces, locked memory, and SIGHUP.
 
 use crate::node::Tuner;
+use rusd_messages::MemoryBudget;
 use rusd_process::{audit, logging};
 use rusd_settings::{Change, Config, Values};
 use std::io;
@@ -38,12 +39,14 @@ impl Operations {
     /// Sets up what is configured. A SIGHUP that comes from now on waits for its answer.
     pub(crate) fn start(
         (config, in_force): (rusd_settings::Operations, Values),
+        budget: &MemoryBudget,
     ) -> Result<Self, OperationsError> {
         if config.locks_memory {
             rusd_process::lock_memory().map_err(OperationsError::LockMemory)?;
         }
         if let Some(audit) = config.audit {
-            audit::init(&audit).map_err(|error| OperationsError::Audit(audit.path, error))?;
+            audit::init(&audit, budget)
+                .map_err(|error| OperationsError::Audit(audit.path, error))?;
         }
         // Without the feature the configuration is refused.
         #[cfg(feature = "otlp")]

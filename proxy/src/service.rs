@@ -14,7 +14,6 @@ use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, Response};
 use hyper::body::Incoming;
 use parking_lot::Mutex;
-use rusd_messages::MemoryLimit;
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::MemberListResponse;
 use std::fmt::Display;
@@ -57,7 +56,7 @@ impl Proxy {
             .namespace
             .as_deref()
             .map(|prefix| Namespace::new(prefix, !settings.prefixes_locks));
-        let memory = MemoryLimit::of_process();
+        let memory = settings.budget.limit;
         let request_bytes = memory
             .scale_usize(REQUEST_BYTES_MAX)
             .max(2 * settings.send_bytes_max);
@@ -68,6 +67,7 @@ impl Proxy {
                 cluster.clone(),
                 namespace.clone(),
                 settings.send_bytes_max,
+                settings.budget,
             )),
             keep_alives: Arc::new(KeepAlives::new(cluster.clone())),
             calls: Arc::new(Semaphore::new(memory.scale_usize(CALLS_MAX))),

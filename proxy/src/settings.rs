@@ -1,6 +1,7 @@
 //! What the program gives a proxy.
 
 use futures_util::future::BoxFuture;
+use rusd_messages::MemoryBudget;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +42,8 @@ pub struct Settings {
     pub orders_reads: bool,
     /// Whether each call is logged.
     pub logs_calls: bool,
+    /// Its pools and queues follow from this.
+    pub budget: &'static MemoryBudget,
 }
 
 /// HTTP/2 pings to members.

@@ -2,14 +2,12 @@
 
 use actix_rt::ArbiterHandle;
 use rusd_api::auth::{Credentials, Tokens};
-use rusd_auth::{AuthConfig, Jwt, Links, Ports, SigningKeys, TokenKind, Work};
-use rusd_messages::cells::simple_tokens::SimpleTokens;
-use rusd_messages::ticker::StartTicking;
-use rusd_messages::{Port, Proposer};
+use rusd_auth::{AuthActor, AuthConfig, Jwt, Links, Ports, SigningKeys, TokenKind, Work};
+use rusd_messages::{Mailbox, MemoryBudget, Port, Proposer};
+use rusd_mvcc::Publications;
 use rusd_net::reload::Reloading;
 use rusd_process::Pools;
 use rusd_settings::{AuthToken, JwtOptions};
-use rusd_state::auth::AuthViews;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -21,15 +19,9 @@ pub struct AuthParts {
     workers: Port<Work>,
 }
 
-/// The actor, started and not linked.
-pub struct Started {
-    actor: rusd_auth::Started,
-    workers: Port<Work>,
-}
-
 impl AuthParts {
     /// Reads the keys and starts the workers.
-    pub fn load(config: rusd_settings::Auth) -> Result<Self, String> {
+    pub fn load(config: rusd_settings::Auth, budget: &MemoryBudget) -> Result<Self, String> {
         let rusd_settings::Auth { token, bcrypt_cost } = config;
         let (kind, tokens, keys) = match token {
             AuthToken::None => (TokenKind::None, Tokens::None, None),
@@ -48,7 +40,7 @@ impl AuthParts {
         };
         let config = AuthConfig {
             tokens: kind,
-            workers: Pools::of_process().passwords,
+            workers: Pools::for_machine(budget).passwords,
         };
         let workers = rusd_auth::spawn_workers(config.workers, bcrypt_cost)
             .map_err(|error| format!("cannot start the threads for passwords: {error}"))?;
@@ -60,34 +52,28 @@ impl AuthParts {
         })
     }
 
-    /// Starts the actor.
-    pub fn start(self, arbiter: &ArbiterHandle) -> (Started, Credentials) {
-        let actor = rusd_auth::start(arbiter, self.config, self.keys);
-        let credentials = Credentials {
-            tokens: self.tokens,
-            login: actor.ports.login.clone(),
-            hash_password: actor.ports.hash_password.clone(),
-            reload_keys: actor.ports.reload_keys.clone(),
-        };
-        let workers = self.workers;
-        (Started { actor, workers }, credentials)
-    }
-}
-
-impl Started {
-    /// The port that makes it tick itself.
-    pub fn ticker(&self) -> Port<StartTicking> {
-        self.actor.ticker()
-    }
-
-    /// Links it to Raft and to what the state machine publishes.
-    pub fn connect(self, proposer: Proposer, auth: AuthViews, tokens: Arc<SimpleTokens>) -> Ports {
-        self.actor.connect(Links {
+    /// Starts the actor, linked to Raft and to what the state machine publishes.
+    pub fn start(
+        self,
+        mailbox: Mailbox<AuthActor>,
+        ports: &Ports,
+        arbiter: &ArbiterHandle,
+        proposer: Proposer,
+        state: &Publications,
+    ) -> Credentials {
+        let links = Links {
             proposer,
             workers: self.workers,
-            auth,
-            tokens,
-        })
+            auth: state.auth.clone(),
+            tokens: state.tokens.clone(),
+        };
+        rusd_auth::start(mailbox, arbiter, self.config, self.keys, links);
+        Credentials {
+            tokens: self.tokens,
+            login: ports.login.clone(),
+            hash_password: ports.hash_password.clone(),
+            reload_keys: ports.reload_keys.clone(),
+        }
     }
 }
 

@@ -8,7 +8,7 @@
 //!
 //! It is a thread of its own because a measurement may wait for a stalled disk.
 
-use super::graph::Unlinked;
+use super::graph::Graph;
 use arc_swap::ArcSwap;
 use flume::RecvTimeoutError;
 use prometheus::{IntGauge, IntGaugeVec};
@@ -163,11 +163,11 @@ impl DiskMonitor {
         files: Files,
         engines: &Arc<EngineDir>,
         member: MemberId,
-        actors: &Unlinked,
+        graph: &Graph,
     ) -> io::Result<Self> {
         let (budget, requests) = files.budget;
         let budget = Arc::new(budget);
-        let status = actors.status.clone();
+        let status = graph.status.clone();
         status.vitals.space.wake_on_block(budget.waker());
         engines.on_full(Arc::new(move |write| status.vitals.space.repeat(write)));
         let mut monitor = Monitor {
@@ -175,21 +175,21 @@ impl DiskMonitor {
             witnesses: files.witnesses,
             witnessed: None,
             space: Space::new(files.segment_bytes),
-            clock: actors.clock,
+            clock: graph.clock,
             engines: engines.clone(),
             log: files.log,
             member,
             budget: budget.clone(),
-            writer: actors.mvcc.disk_reports(),
+            writer: graph.disk_reports.clone(),
             reported: None,
-            status: actors.status.clone(),
-            views: actors.publications.views.clone(),
-            published: actors.publications.published.clone(),
-            raise_alarm: actors.members.raise_alarm.clone(),
+            status: graph.status.clone(),
+            views: graph.publications.views.clone(),
+            published: graph.publications.published.clone(),
+            raise_alarm: graph.ports.members.raise_alarm.clone(),
             last: None,
-            connections: actors.connections.clone(),
+            connections: graph.connections.clone(),
         };
-        actors.status.vitals.wake_on_peers(budget.waker());
+        graph.status.vitals.wake_on_peers(budget.waker());
         let first = monitor.turn();
         let (stop, stopped) = flume::bounded(0);
         let thread = std::thread::Builder::new().name("disk-monitor".to_owned());

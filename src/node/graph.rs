@@ -1,110 +1,92 @@
-//! The actors and the ports between them. First every actor is started, so that all ports exist; then the links are
-//! made.
+//! The actors and the ports between them. First every mailbox is created, so that all ports exist. Then each actor
+//! starts with all its links.
 
 use super::NodeError;
-use super::auth::{self, AuthParts};
+use super::auth::AuthParts;
 use super::clock;
 use super::parts::{ActorParts, RaftParts};
 use super::supervision;
 use super::threads::Threads;
 use rusd_api::auth::Credentials;
-use rusd_compactor as compactor;
+use rusd_compactor::{self as compactor, CompactorConfig};
 use rusd_consistency::{self as consistency, Check, Checker, ConsistencyConfig};
 use rusd_disk::{Disk, PromiseMarker};
-use rusd_leadership as leadership;
-use rusd_lease as lease;
+use rusd_lease::{self as lease, LeaseConfig};
 use rusd_members as members;
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::cells::outbox::Outbox;
 use rusd_messages::consistency::Collect;
+use rusd_messages::lease::LeaseTimes;
 use rusd_messages::members::MembersChanged;
 use rusd_messages::reader::Read;
-use rusd_messages::ticker::StartTicking;
-use rusd_messages::{Clock, Delivery, MemberId, Port, Proposer, RaftStatus, Stop};
+use rusd_messages::watch::{WakeStreams, WatchDemand};
+use rusd_messages::{
+    Clock, Delivery, Mailbox, MemberId, MemoryBudget, Port, Proposer, RaftStatus, Stop,
+};
+use rusd_mvcc::engine::DiskReports;
 use rusd_mvcc::{self as mvcc, Publications, readers};
 use rusd_peer::{LeaseTimesLink, snapshot};
-use rusd_process::Pools;
+use rusd_process::{MemoryUse, Pools};
 use rusd_proto::Incarnation;
 use rusd_proto::request::RequestIds;
 use rusd_raft::{self as raft, Core as RaftCore, CoreConfig, RaftConfig};
 use rusd_state::StateMachine;
-use rusd_watch as watch;
+use rusd_watch::{self as watch, WatchConfig};
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 use tokio::runtime::Handle;
 
 /// Changes of the membership are rare; the credits of Apply bound them.
 const CHANGES_QUEUE: usize = 4_096;
-
 /// Each of the four corruption checks collects one thing at a time.
 const COLLECT_QUEUE: usize = 4;
+/// The hub wakes each stream once, so the number of streams bounds this.
+const WAKE_QUEUE: usize = 1_024;
 /// How often a restored member that has not joined compares itself with its leader.
 const RESTORE_CHECK_MS: u64 = 1_000;
 
-/// Every actor, started, and none linked to another.
-pub struct Unlinked {
-    pub(super) raft: raft::Started,
-    raft_runtime: Handle,
-    auth: auth::Started,
-    credentials: Credentials,
-    pub(super) mvcc: mvcc::Started,
-    watch: watch::Started,
-    lease: lease::Started,
-    lease_times: Option<LeaseTimesLink>,
-    compactor: compactor::Started,
-    consistency: consistency::Started,
-    pub(super) members: members::Ports,
-    pub(super) leadership: leadership::Ports,
-    read: Port<Read>,
-    pub(super) publications: Publications,
-    pub(super) status: Arc<RaftStatus>,
-    pub(super) request_ids: Arc<RequestIds>,
-    pub(super) clock: Clock,
-    pub(super) connections: Arc<Connections>,
-    pub(super) outbox: Arc<Outbox>,
-    snapshot: rusd_snapshot::Started,
-    membership: Port<MembersChanged>,
-    membership_changes: flume::Receiver<Delivery<MembersChanged>>,
+/// What is sent to each actor, and to the tasks and threads beside them.
+pub struct Ports {
+    pub auth: rusd_auth::Ports,
+    pub raft: raft::Ports,
+    /// The proposals of one actor must stay in order. Those of clients have none, so they use these.
+    pub raft_deferring: raft::Ports,
+    pub peer_inputs: Port<rusd_messages::vetting::PeerInput>,
+    pub urgent_reads: Port<rusd_messages::raft::UrgentReadIndex>,
+    pub rulings: Port<rusd_messages::participation::Ruling>,
+    pub leader_commands: Port<rusd_messages::leadership::LeaderCommand>,
+    pub mvcc: mvcc::Ports,
+    pub watch: watch::Ports,
+    pub lease: lease::Ports,
+    pub compactor: compactor::Ports,
+    pub consistency: consistency::Ports,
+    pub members: members::Ports,
+    pub leadership: rusd_leadership::Ports,
+    pub snapshot: snapshot::Handle,
+    pub read: Port<Read>,
+    pub lease_times: LeaseTimesLink,
+    pub collect: Queue<Collect>,
+    pub membership: Queue<MembersChanged>,
+    pub wake: Queue<WakeStreams>,
 }
 
-/// The graph at work: its ports, and what it publishes.
+/// A port to a task of the transports, and the task's end of it.
+pub type Queue<M> = (Port<M>, flume::Receiver<Delivery<M>>);
+
+/// The ports of a member, and the cells that its parts read in place.
 pub struct Graph {
-    /// The auth actor.
-    pub auth: rusd_auth::Ports,
-    /// The handle that requests have on it.
+    pub ports: Ports,
+    pub clock: Clock,
+    pub budget: &'static MemoryBudget,
+    /// The handle that requests have on the auth actor.
     pub credentials: Credentials,
-    /// What Raft receives.
-    pub raft: raft::Ports,
-    /// What it receives from the transport.
-    pub(super) peer_inputs: Port<rusd_messages::vetting::PeerInput>,
-    /// What it receives from the Lease service.
-    pub(super) urgent_reads: Port<rusd_messages::raft::UrgentReadIndex>,
-    /// The runtime of its thread.
+    /// The runtime of Raft's thread.
     pub raft_runtime: Handle,
-    /// The state machine.
-    pub mvcc: mvcc::Ports,
-    /// Its port for permission checks.
-    pub(super) check_leases: Port<rusd_messages::mvcc::CheckLeases<rusd_state::lease::Leases>>,
-    /// The watch hub.
-    pub watch: watch::Ports,
-    /// The lease timer.
-    pub lease: lease::Ports,
-    /// None without the feature gate `LeaseHandover`.
-    pub(super) lease_times: Option<LeaseTimesLink>,
-    /// The compactor.
-    pub compactor: compactor::Ports,
-    /// The corruption checks.
-    pub consistency: consistency::Ports,
-    /// The hashes that they want from the transport.
-    pub collections: flume::Receiver<Delivery<Collect>>,
-    /// Membership.
-    pub members: members::Ports,
-    /// Health, and the changes of leader.
-    pub leadership: leadership::Ports,
-    /// The readers.
-    pub read: Port<Read>,
     /// What the state machine publishes.
     pub publications: Publications,
+    /// Where the disk monitor sends its reports.
+    pub disk_reports: DiskReports,
     /// What Raft publishes.
     pub status: Arc<RaftStatus>,
     /// The header ids of proposals.
@@ -113,195 +95,107 @@ pub struct Graph {
     pub connections: Arc<Connections>,
     /// Messages for the other members.
     pub outbox: Arc<Outbox>,
-    /// The snapshot actor.
-    pub snapshot: snapshot::Handle,
-    /// Who the members are, whenever that changes.
-    pub membership: flume::Receiver<Delivery<MembersChanged>>,
 }
 
-impl Unlinked {
-    /// Starts every actor over what is on disk.
-    pub fn start(
-        parts: ActorParts,
-        auth: AuthParts,
-        (disk, later): (Disk, &supervision::Unstarted),
+/// The mailboxes of the actors that start with the graph, and the links that only one of them may keep.
+struct Mailboxes {
+    auth: Mailbox<rusd_auth::AuthActor>,
+    mvcc: Mailbox<mvcc::Mvcc>,
+    watch: Mailbox<watch::Watch>,
+    lease: (Mailbox<lease::Lease>, Port<LeaseTimes>),
+    compactor: Mailbox<compactor::Compactor>,
+    consistency: Mailbox<consistency::Consistency>,
+    snapshot: (Mailbox<rusd_snapshot::Snapshots>, rusd_snapshot::Links),
+}
+
+impl Ports {
+    fn new(
+        raft: &raft::Started,
+        later: &supervision::Unstarted,
+        parts: &ActorParts,
         threads: &Threads,
-        clock: Clock,
-        marker: &PromiseMarker,
-    ) -> Result<Self, NodeError> {
-        let ActorParts {
-            raft,
-            vetting,
-            mvcc,
-            auto_defrag,
-            reader_threads,
-            watch,
-            lease,
-            lease_handover,
-            compactor,
-            checks_ms,
-            members: _,
-        } = parts;
-        let (member, incarnation) = (disk.identity.member, disk.incarnation);
-        let status = Arc::new(RaftStatus::default());
-        let request_ids = Arc::new(RequestIds::new(member, clock::unix_ms()));
-        let checker = checker(checks_ms, &disk, clock);
-        let (read_lease, connections) = (raft.read_lease, Arc::<Connections>::default());
-        let configs = raft_configs(raft, member, incarnation, &disk.machine);
-        let start = (vetting, marker, clock.now_ms());
-        let raft = start_raft(configs, disk.log, &status, start, threads)?;
-        raft.observe_peers(connections.clone(), read_lease.then_some(clock));
-        let mvcc = mvcc::start_with(&threads.mvcc, disk.machine, disk.setup, mvcc, auto_defrag)?;
-        mvcc.check_memory_with(|| rusd_process::MemoryUse::now().check_running_copy());
-        let publications = mvcc.publications.clone();
-        let snapshot = rusd_snapshot::start(&threads.timers, status.clone());
-        let (membership, membership_changes) = Port::to_thread("peers_changed", CHANGES_QUEUE);
-        let (auth, credentials) = auth.start(&threads.auth);
-        let live = publications.live_leases.clone();
-        let lease = lease::start(&threads.timers, lease, live, clock);
-        let exchange = |send| lease.exchange_times(status.clone(), send);
-        Ok(Self {
-            auth,
-            credentials,
-            raft,
-            raft_runtime: threads.raft_runtime.clone(),
-            mvcc,
-            watch: watch::start(&threads.watch, watch),
-            lease_times: lease_handover.then(|| LeaseTimesLink::new(exchange)),
-            lease,
-            compactor: compactor::start(&threads.timers, compactor, request_ids.clone()),
-            consistency: consistency::start(&threads.timers, checker),
+        budget: &MemoryBudget,
+    ) -> io::Result<(Mailboxes, Self)> {
+        let (auth, mvcc, watch) = (
+            rusd_auth::mailbox(),
+            mvcc::mailbox(),
+            watch::mailbox(budget),
+        );
+        let (lease, compactor) = (lease::mailbox(), compactor::mailbox());
+        let (consistency, snapshot) = (consistency::mailbox(), rusd_snapshot::mailbox());
+        let readers = Pools::for_machine(budget).readers(parts.reader_threads);
+        let (lease_times, send_times) =
+            LeaseTimesLink::new(lease.1.times.clone(), parts.lease.passes_times);
+        let (handle, snapshot_links) = snapshot::Handle::new(snapshot.1, raft.ports.peer.clone());
+        let ports = Self {
+            auth: auth.1,
+            raft: raft.ports.clone(),
+            raft_deferring: raft.deferring_ports(),
+            peer_inputs: raft.peer_inputs(),
+            urgent_reads: raft.urgent_reads(),
+            rulings: raft.rulings(),
+            leader_commands: raft.leader_commands(),
+            mvcc: mvcc.1,
+            watch: watch.1,
+            lease_times,
+            lease: lease.1,
+            compactor: compactor.1,
+            consistency: consistency.1,
             members: later.members.1.clone(),
             leadership: later.leadership.1.clone(),
-            read: readers::spawn_reader_pool(Pools::of_process().readers(reader_threads))?,
-            publications,
-            status,
-            request_ids,
-            clock,
-            connections,
-            outbox: Arc::default(),
-            snapshot,
-            membership,
-            membership_changes,
-        })
+            snapshot: handle,
+            read: readers::spawn_readers(readers, budget)?,
+            collect: Port::to_thread("collect_hashes", COLLECT_QUEUE),
+            membership: Port::to_thread("peers_changed", CHANGES_QUEUE),
+            wake: Port::to_thread("watch_wake", WAKE_QUEUE),
+        };
+        let mailboxes = Mailboxes {
+            auth: auth.0.ticking(threads.ticks()),
+            mvcc: mvcc.0.ticking(threads.ticks()),
+            watch: watch.0.ticking(threads.ticks()),
+            lease: (lease.0.ticking(threads.ticks()), send_times),
+            compactor: compactor.0.ticking(threads.ticks()),
+            consistency: consistency.0.ticking(threads.ticks()),
+            snapshot: (snapshot.0.ticking(threads.ticks()), snapshot_links),
+        };
+        Ok((mailboxes, ports))
     }
 
-    /// The actors that tick themselves once they are linked.
-    pub fn tickers(&self) -> Vec<Port<StartTicking>> {
-        vec![
-            self.raft.ticker(),
-            self.mvcc.ticker(),
-            self.compactor.ticker(),
-            self.auth.ticker(),
-            self.watch.ticker(),
-            self.lease.ticker(),
-            self.snapshot.ticker(),
-            self.consistency.ticker(),
-        ]
-    }
-
-    fn mvcc_links(&self) -> mvcc::Links {
-        let (raft, watch, lease) = (&self.raft.ports, &self.watch.ports, &self.lease.ports);
-        let (compactor, members) = (&self.compactor.ports, &self.members);
-        let consistency = &self.consistency.ports;
+    fn mvcc_links(
+        &self,
+        raft: Arc<RaftStatus>,
+        demand: Arc<WatchDemand>,
+        clock: Clock,
+    ) -> mvcc::Links {
         mvcc::Links {
-            applied: self.raft.deferring_ports().applied,
-            conf_applied: raft.conf_applied.clone(),
-            engine_persisted: raft.engine_persisted.clone(),
-            committed: watch.committed.clone(),
-            lagged: watch.lagged.clone(),
-            compacted: watch.compacted.clone(),
-            leases: lease.changes.clone(),
-            revision: compactor.revision.clone(),
-            compaction: compactor.pending.clone(),
-            stepped: compactor.stepped.clone(),
+            applied: self.raft_deferring.applied.clone(),
+            conf_applied: self.raft.conf_applied.clone(),
+            engine_persisted: self.raft.engine_persisted.clone(),
+            committed: self.watch.committed.clone(),
+            lagged: self.watch.lagged.clone(),
+            compacted: self.watch.compacted.clone(),
+            leases: self.lease.changes.clone(),
+            revision: self.compactor.revision.clone(),
+            compaction: self.compactor.pending.clone(),
+            stepped: self.compactor.stepped.clone(),
             members: vec![
                 // First, so that it has the voters before the members actor reports the join.
                 self.leadership.changed.clone(),
-                members.changed.clone(),
-                consistency.changed.clone(),
-                self.membership.clone(),
+                self.members.changed.clone(),
+                self.consistency.changed.clone(),
+                self.membership.0.clone(),
             ],
             read: self.read.clone(),
-            demand: self.watch.demand.clone(),
-            clock: self.clock,
+            demand,
+            clock,
+            raft,
+            check_memory: || MemoryUse::now().check_running_copy(),
         }
     }
 
-    /// Links them. Raft comes last, as it sets everything in motion.
-    pub fn link(self) -> Result<Graph, NodeError> {
-        let links = self.mvcc_links();
-        let (raft, mvcc) = (&self.raft.ports, &self.mvcc.ports);
-        let proposer = Proposer::new(raft.propose.clone(), self.request_ids.clone());
-        let Publications { auth, tokens, .. } = self.publications.clone();
-        let auth = self.auth.connect(proposer.clone(), auth, tokens);
-        let demand = self.watch.demand.clone();
-        let threads = Pools::of_process().history;
-        let history = readers::spawn_history_pool(&self.publications.views, demand, threads)?;
-        let watch = self.watch.connect(watch::Links { history });
-        let lease = self.lease.connect(lease::Links {
-            proposer: proposer.clone(),
-        });
-        let (collect, collections) = Port::to_thread("collect_hashes", COLLECT_QUEUE);
-        let consistency = self.consistency.connect(consistency::Links {
-            collect,
-            raft: self.raft.rulings(),
-            proposer,
-        });
-        let compactor = self.compactor.connect(compactor::Links {
-            propose: raft.propose.clone(),
-            compact_step: mvcc.compact_step.clone(),
-        });
-        let snapshot = snapshot::Handle::connect(self.snapshot, raft.peer.clone());
-        let (check_leases, urgent_reads) = (self.mvcc.lease_checks(), self.raft.urgent_reads());
-        let mvcc = self.mvcc.connect_reporting(links, self.status.clone());
-        // The proposals of one actor must stay in order. Those of clients have none.
-        let (raft, peer_inputs) = (self.raft.deferring_ports(), self.raft.peer_inputs());
-        self.raft.connect(raft::Links {
-            apply: mvcc.apply.clone(),
-            role_changed: vec![
-                lease.role.clone(),
-                compactor.role.clone(),
-                self.members.role.clone(),
-                self.leadership.role.clone(),
-                consistency.role.clone(),
-            ],
-            send_snapshot: snapshot.ports.send.clone(),
-            outbox: self.outbox.clone(),
-        });
-        Ok(Graph {
-            auth,
-            credentials: self.credentials,
-            raft,
-            peer_inputs,
-            urgent_reads,
-            raft_runtime: self.raft_runtime,
-            mvcc,
-            check_leases,
-            watch,
-            lease,
-            lease_times: self.lease_times,
-            compactor,
-            consistency,
-            collections,
-            members: self.members,
-            leadership: self.leadership,
-            read: self.read,
-            publications: self.publications,
-            status: self.status,
-            request_ids: self.request_ids,
-            connections: self.connections,
-            outbox: self.outbox,
-            snapshot,
-            membership: self.membership_changes,
-        })
-    }
-}
-
-impl Graph {
-    /// In which order they stop. From the edge inwards: what still answers clients goes last.
+    /// In which order the actors stop. From the edge inwards: what still answers clients goes last.
     pub fn stops(&self) -> Vec<Port<Stop>> {
-        let mut stops = vec![
+        vec![
             self.auth.stop.clone(),
             self.watch.stop.clone(),
             self.compactor.stop.clone(),
@@ -313,9 +207,147 @@ impl Graph {
             self.lease.stop.clone(),
             self.mvcc.stop.clone(),
             self.snapshot.ports.stop.clone(),
-        ];
-        stops.extend(self.lease_times.iter().map(|it| it.stop.clone()));
-        stops
+            self.lease_times.stop.clone(),
+        ]
+    }
+}
+
+impl Graph {
+    /// Creates every mailbox, and starts the actors that wait for Raft.
+    pub fn start(
+        parts: ActorParts,
+        auth: AuthParts,
+        (disk, later): (Disk, &supervision::Unstarted),
+        threads: &Threads,
+        budget: &'static MemoryBudget,
+        marker: &PromiseMarker,
+    ) -> Result<(Self, raft::Started), NodeError> {
+        let (member, incarnation, clock) = (disk.identity.member, disk.incarnation, threads.clock);
+        let (status, connections) = (Arc::<RaftStatus>::default(), Arc::<Connections>::default());
+        let checker = checker(parts.checks_ms.clone(), &disk, clock);
+        let configs = raft_configs(parts.raft, member, incarnation, &disk.machine);
+        let start = (parts.vetting, marker, clock.now_ms());
+        let raft = start_raft(configs, disk.log, &status, start, threads)?;
+        raft.observe_peers(connections.clone(), parts.raft.read_lease.then_some(clock));
+        let (boxes, ports) = Ports::new(&raft, later, &parts, threads, budget)?;
+        let demand = Arc::<WatchDemand>::default();
+        let links = ports.mvcc_links(status.clone(), demand.clone(), clock);
+        let store = (disk.machine, disk.setup);
+        let (publications, disk_reports) =
+            mvcc::start(boxes.mvcc, &threads.mvcc, store, parts.mvcc, budget, links)?;
+        let request_ids = Arc::new(RequestIds::new(member, clock::unix_ms()));
+        let proposer = Proposer::new(ports.raft.propose.clone(), request_ids.clone());
+        let graph = Self {
+            credentials: auth.start(
+                boxes.auth,
+                &ports.auth,
+                &threads.auth,
+                proposer,
+                &publications,
+            ),
+            ports,
+            clock,
+            budget,
+            raft_runtime: threads.raft_runtime.clone(),
+            publications,
+            disk_reports,
+            status,
+            request_ids,
+            connections,
+            outbox: Arc::new(Outbox::new(budget)),
+        };
+        graph.start_watch(boxes.watch, threads, parts.watch, demand)?;
+        graph.start_lease(boxes.lease, threads, parts.lease);
+        graph.start_compactor(boxes.compactor, threads, parts.compactor);
+        graph.start_consistency(boxes.consistency, threads, checker);
+        let (mailbox, links) = boxes.snapshot;
+        rusd_snapshot::start(mailbox, &threads.timers, graph.status.clone(), links);
+        Ok((graph, raft))
+    }
+
+    /// For an actor, whose proposals stay in order.
+    pub fn proposer(&self) -> Proposer {
+        Proposer::new(self.ports.raft.propose.clone(), self.request_ids.clone())
+    }
+
+    fn start_watch(
+        &self,
+        mailbox: Mailbox<watch::Watch>,
+        threads: &Threads,
+        config: WatchConfig,
+        demand: Arc<WatchDemand>,
+    ) -> io::Result<()> {
+        let (views, readers) = (
+            &self.publications.views,
+            Pools::for_machine(self.budget).history,
+        );
+        let links = watch::Links {
+            history: readers::spawn_history(views, demand.clone(), readers, self.budget)?,
+            wake: self.ports.wake.0.clone(),
+            demand,
+        };
+        watch::start(mailbox, &threads.watch, config, self.budget, links);
+        Ok(())
+    }
+
+    fn start_lease(
+        &self,
+        (mailbox, send_times): (Mailbox<lease::Lease>, Port<LeaseTimes>),
+        threads: &Threads,
+        config: LeaseConfig,
+    ) {
+        let links = lease::Links {
+            proposer: self.proposer(),
+            send_times,
+            raft: self.status.clone(),
+        };
+        let live = self.publications.live_leases.clone();
+        lease::start(mailbox, &threads.timers, config, live, self.clock, links);
+    }
+
+    fn start_compactor(
+        &self,
+        mailbox: Mailbox<compactor::Compactor>,
+        threads: &Threads,
+        config: CompactorConfig,
+    ) {
+        let links = compactor::Links {
+            proposer: self.proposer(),
+            compact_step: self.ports.mvcc.compact_step.clone(),
+        };
+        compactor::start(mailbox, &threads.timers, config, links);
+    }
+
+    fn start_consistency(
+        &self,
+        mailbox: Mailbox<consistency::Consistency>,
+        threads: &Threads,
+        checker: Checker,
+    ) {
+        let links = consistency::Links {
+            collect: self.ports.collect.0.clone(),
+            raft: self.ports.rulings.clone(),
+            proposer: self.proposer(),
+        };
+        consistency::start(mailbox, &threads.timers, checker, links);
+    }
+
+    /// Raft comes last, as it sets everything in motion.
+    pub fn start_raft(&self, raft: raft::Started, threads: &Threads) {
+        let (ports, ticker) = (&self.ports, raft.ticker());
+        raft.connect(raft::Links {
+            apply: ports.mvcc.apply.clone(),
+            role_changed: vec![
+                ports.lease.role.clone(),
+                ports.compactor.role.clone(),
+                ports.members.role.clone(),
+                ports.leadership.role.clone(),
+                ports.consistency.role.clone(),
+            ],
+            send_snapshot: ports.snapshot.ports.send.clone(),
+            outbox: self.outbox.clone(),
+        });
+        let _stopped = ticker.deliver(threads.ticks());
     }
 }
 

@@ -92,14 +92,10 @@ pub(super) struct ActorParts {
     /// The starts are set once the disk is open.
     pub(super) vetting: VettingConfig,
     pub(super) mvcc: MvccConfig,
-    /// Whether the engine is defragmented without a request.
-    pub(super) auto_defrag: bool,
     /// None if their number follows the CPUs.
     pub(super) reader_threads: Option<usize>,
     pub(super) watch: WatchConfig,
     pub(super) lease: LeaseConfig,
-    /// Whether leases keep their remaining time across a handover.
-    pub(super) lease_handover: bool,
     pub(super) compactor: CompactorConfig,
     /// The corruption checks that are enabled, and their intervals.
     pub(super) checks_ms: BTreeMap<Check, u64>,
@@ -107,6 +103,7 @@ pub(super) struct ActorParts {
 }
 
 /// What Raft is told, beside what it finds on disk.
+#[derive(Clone, Copy)]
 pub(super) struct RaftParts {
     pub(super) heartbeat_ms: u64,
     pub(super) election_ms: u64,
@@ -160,17 +157,15 @@ impl Parts {
         } = config;
         let rusd_settings::Member { name, data_dir, wal_dir } = member;
         let election_ms = millis(raft.election_timeout);
-        let (limits, reader_threads, mvcc) = limit_parts(limits, election_ms, request_timeout);
+        let (limits, reader_threads, mvcc) = limit_parts(limits, election_ms, request_timeout, &gates);
         let facts = facts(reported_version, &limits, &gates);
         let actors = ActorParts {
             raft: raft_parts(raft, read_mode == rusd_settings::ReadMode::Lease, &gates),
             vetting: vetting(assumes_no_copy),
             mvcc,
-            auto_defrag: gates.auto_defrag(),
             reader_threads: (Some(reader_threads) != default_reader_threads).then_some(reader_threads as usize),
             watch: watch_config(watch),
             lease: lease_config(election_ms, request_timeout, &gates),
-            lease_handover: gates.lease_handover(),
             compactor: compactor_config(compaction),
             checks_ms: checks_ms(&cluster, &gates),
             members: members_parts(&name, &cluster, reported_version, leader_priority),
@@ -374,6 +369,7 @@ fn limit_parts(
     limits: rusd_settings::Limits,
     election_ms: u64,
     request_timeout: Duration,
+    gates: &FeatureGates,
 ) -> (Limits, u32, MvccConfig) {
     let tunable = Arc::new(ArcSwap::from_pointee(tunable(&limits)));
     let rusd_settings::Limits {
@@ -395,6 +391,7 @@ fn limit_parts(
     };
     let mvcc = MvccConfig {
         warning_apply: warning_apply_duration,
+        auto_defragment: gates.auto_defrag(),
     };
     (limits, reader_threads, mvcc)
 }
@@ -430,6 +427,7 @@ fn lease_config(election_ms: u64, request_timeout: Duration, gates: &FeatureGate
         election_timeout_ms: election_ms,
         request_timeout_ms: millis(request_timeout),
         checkpoint_interval_ms: checkpoints.then_some(LEASE_CHECKPOINT_INTERVAL_MS),
+        passes_times: gates.lease_handover(),
     }
 }
 

@@ -8,12 +8,12 @@ use rusd_api::Api;
 use rusd_disk::DataDir;
 use rusd_messages::consistency::Collect;
 use rusd_messages::peers::AskLeader;
-use rusd_messages::{Clock, Delivery, Port};
+use rusd_messages::{Delivery, Port};
 use rusd_net::tls::Connector;
 use rusd_peer::credential::Credential;
 use rusd_peer::mixed::Agreement;
 use rusd_peer::snapshot::{self, Pins, Receiver};
-use rusd_peer::{Listing, PeerServer, Peers, Shared, Vetting};
+use rusd_peer::{Listing, PeerLinks, PeerServer, Peers, Shared, Vetting};
 use rusd_proto::Incarnation;
 use rusd_proto::member_json::MemberJson;
 use rusd_raft::Identity;
@@ -79,7 +79,6 @@ impl Peering {
         requests: &RequestParts,
         (identity, previous): (rusd_peer::Identity, Option<Incarnation>),
         (graph, ends): (&Graph, PeerEnds),
-        clock: Clock,
         (data_dir, engines): (&DataDir, Arc<EngineDir>),
     ) -> Self {
         let PeerParts {
@@ -97,29 +96,28 @@ impl Peering {
         let shared = Shared {
             identity: Arc::new(identity),
             published: graph.publications.published.clone(),
-            step: graph.raft.step.clone(),
-            report: graph.raft.peer.clone(),
             connections: graph.connections.clone(),
-            clock,
-            removed: Arc::default(),
+            clock: graph.clock,
+            budget: graph.budget,
             dial_timeout: dial_timeout(requests),
             answer_timeout: requests.limits.request_timeout,
         };
-        let removed = shared.removed.clone();
+        let ports = &graph.ports;
         let vetting = Vetting::new(
             graph.status.clone(),
-            graph.peer_inputs.clone(),
+            ports.peer_inputs.clone(),
             &token,
             previous,
         );
         let listing = Listing::new(initial_urls, srv_records, listed);
-        let peers = supervised_peers(shared, vetting, listing, compressed_prefixes, graph, ends);
+        let (peers, removed) =
+            supervised_peers(shared, vetting, listing, compressed_prefixes, graph, ends);
         let store: Arc<Path> = data_dir.store.as_path().into();
         peers
             .clone()
-            .follow_all(graph.membership.clone(), store.clone());
-        let actor = graph.snapshot.clone();
-        let pins = Pins::kept_by(actor.clone(), graph.mvcc.pin.clone(), graph.read.clone());
+            .follow_all(ports.membership.1.clone(), store.clone());
+        let actor = ports.snapshot.clone();
+        let pins = Pins::new(actor.clone(), ports.mvcc.pin.clone(), ports.read.clone());
         tokio::spawn(snapshot::serve_sends(peers.clone(), pins.clone(), actor));
         let (ask_leader, questions) = Port::to_thread("ask_leader", QUESTIONS_QUEUE);
         tokio::spawn(rusd_peer::ask_leader(peers.clone(), questions));
@@ -127,7 +125,7 @@ impl Peering {
             pins,
             receiver: receiver(peers.clone(), engines, store, graph),
             peers,
-            collections: graph.collections.clone(),
+            collections: ports.collect.1.clone(),
             compares_at_start,
             ask_leader,
             removed,
@@ -143,13 +141,10 @@ impl Peering {
         api.set_prober(Box::new(rusd_peer::PortProber::new(shared)));
         let server = PeerServer {
             identity: shared.identity.clone(),
-            step: shared.step.clone(),
             peers: self.peers.clone(),
             pins: self.pins.clone(),
             receiver: self.receiver.clone(),
-            room: Arc::new(Semaphore::new(
-                rusd_messages::MemoryBudget::of_process().raft.peer_requests,
-            )),
+            room: Arc::new(Semaphore::new(shared.budget.raft.peer_requests)),
             agreement,
             api,
             told: Arc::default(),
@@ -167,7 +162,7 @@ fn supervised_peers(
     compressed_prefixes: Vec<String>,
     graph: &Graph,
     ends: PeerEnds,
-) -> Arc<Peers> {
+) -> (Arc<Peers>, Arc<watch::Sender<bool>>) {
     let PeerEnds {
         verdicts,
         polls,
@@ -176,26 +171,27 @@ fn supervised_peers(
         modes,
         notices: (heard, outgoing),
     } = ends;
-    let is_removed = shared.removed.clone();
-    tokio::spawn(async move { removed.await.map(|()| is_removed.send_replace(true)) });
+    let is_removed = Arc::<watch::Sender<bool>>::default();
+    let told = is_removed.clone();
+    tokio::spawn(async move { removed.await.map(|()| told.send_replace(true)) });
     let polling = rusd_peer::poll_former_peers(shared.clone(), polls, verdicts.clone());
     tokio::spawn(polling);
-    let peers = Peers::new(shared, graph.outbox.clone())
-        .reading_on(graph.raft_runtime.clone())
-        .compressing(compressed_prefixes)
-        .listing(listing)
-        .vetted_by(vetting)
-        .reporting_to(verdicts)
-        .forced(former)
-        .gated_by(modes)
-        .taking_lease_times(graph.lease_times.clone())
-        .notifying(heard);
-    let peers = Arc::new(peers);
+    let links = PeerLinks {
+        outbox: graph.outbox.clone(),
+        vetting,
+        verdicts,
+        notices: heard,
+        lease_times: graph.ports.lease_times.clone(),
+        modes,
+        former,
+        listing,
+        compressed_prefixes,
+        reading: graph.raft_runtime.clone(),
+    };
+    let peers = Arc::new(Peers::new(shared, links));
     tokio::spawn(rusd_peer::send_notices(peers.clone(), outgoing));
-    if let Some(link) = graph.lease_times.clone() {
-        tokio::spawn(link.run(peers.clone()));
-    }
-    peers
+    tokio::spawn(graph.ports.lease_times.clone().run(peers.clone()));
+    (peers, is_removed)
 }
 
 fn receiver(
@@ -209,11 +205,11 @@ fn receiver(
         engines,
         store,
         raft: graph.status.clone(),
-        offer: graph.raft.offer_snapshot.clone(),
-        install: graph.mvcc.install.clone(),
-        installed: graph.raft.snapshot_installed.clone(),
-        running: Default::default(),
+        install: graph.ports.mvcc.install.clone(),
+        installed: graph.ports.raft.snapshot_installed.clone(),
+        actor: graph.ports.snapshot.clone(),
+        distrusts_files: Default::default(),
     });
-    receiver.serve(|| graph.snapshot.clone());
+    receiver.serve();
     receiver
 }

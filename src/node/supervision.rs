@@ -1,9 +1,9 @@
 //! Starts the members actor and the leadership actor, with their links to Raft, the transport and the node.
 
-use super::graph::Unlinked;
+use super::graph::Graph;
 use super::parts::{MembersParts, RequestParts};
 use super::peering::dial_timeout;
-use actix_rt::ArbiterHandle;
+use super::threads::Threads;
 use rusd_api::DiskBudget;
 use rusd_disk::Disk;
 use rusd_leadership::priority::PriorityConfig;
@@ -13,8 +13,7 @@ use rusd_members::{self as members, Members, MembersConfig, ModeFacts, Space};
 use rusd_messages::leadership::Notice;
 use rusd_messages::participation::{FormerPeer, PeerVerdict};
 use rusd_messages::peer_keys::Pinner;
-use rusd_messages::ticker::StartTicking;
-use rusd_messages::{Clock, Delivery, Mailbox, MemberId, Pending, Port, Proposer, Reply};
+use rusd_messages::{Clock, Delivery, Mailbox, MemberId, Pending, Port, Reply};
 use rusd_peer::{ModeGate, PolicyGate};
 use std::sync::Arc;
 
@@ -97,11 +96,11 @@ pub fn prepare(
     }
 }
 
-/// Starts both actors on `arbiter`.
+/// Starts both actors.
 pub fn start(
     later: Unstarted,
-    actors: &Unlinked,
-    (arbiter, ticks): (&ArbiterHandle, impl Fn() -> StartTicking),
+    graph: &Graph,
+    threads: &Threads,
     requests: &RequestParts,
     disk: &Arc<DiskBudget>,
 ) -> (PeerEnds, NodeEnds) {
@@ -112,7 +111,7 @@ pub fn start(
     let (member, incarnation) = (config.member, config.incarnation);
     let policies = PolicyGate {
         policies: requests.policies.clone(),
-        published: actors.publications.published.clone(),
+        published: graph.publications.published.clone(),
         own: (member, incarnation),
     };
     let modes = Arc::new(ModeGate::new(requests.modes.clone(), policies));
@@ -124,51 +123,48 @@ pub fn start(
     };
     let ends = PeerEnds {
         former: participation.config().former_peers.clone(),
-        notices: (actors.leadership.notice.clone(), outgoing),
-        verdicts: actors.members.verdict.clone(),
+        notices: (graph.ports.leadership.notice.clone(), outgoing),
+        verdicts: graph.ports.members.verdict.clone(),
         polls,
         removed: removed.1,
         modes,
     };
     let links = members::Links {
-        proposer: Proposer::new(
-            actors.raft.ports.propose.clone(),
-            actors.request_ids.clone(),
-        ),
-        rulings: actors.raft.rulings(),
+        proposer: graph.proposer(),
+        rulings: graph.ports.rulings.clone(),
         poll,
-        leadership: actors.leadership.joined.clone(),
+        leadership: graph.ports.leadership.joined.clone(),
         joined: joined.0,
         removed: removed.0,
         exit: exit.0,
-        raft: actors.status.clone(),
-        connections: actors.connections.clone(),
-        space: Box::new(space(actors, requests, disk.clone())),
+        raft: graph.status.clone(),
+        connections: graph.connections.clone(),
+        space: Box::new(space(graph, requests, disk.clone())),
         modes: Box::new(mode_facts),
     };
     members::start(
-        later.members.0.ticking(ticks()),
-        arbiter,
+        later.members.0.ticking(threads.ticks()),
+        &threads.timers,
         config,
         participation,
         links,
     );
     let (mailbox, links) = (
-        later.leadership.0.ticking(ticks()),
-        leadership_links(actors, notices),
+        later.leadership.0.ticking(threads.ticks()),
+        leadership_links(graph, notices),
     );
-    leadership::start(mailbox, arbiter, later.priority, links);
+    leadership::start(mailbox, &threads.timers, later.priority, links);
     let (joined, exit) = (joined.1, exit.1);
     (ends, NodeEnds { joined, exit })
 }
 
 fn space(
-    actors: &Unlinked,
+    graph: &Graph,
     requests: &RequestParts,
     disk: Arc<DiskBudget>,
 ) -> impl Fn() -> Space + use<> {
     let (views, tunable) = (
-        actors.publications.views.clone(),
+        graph.publications.views.clone(),
         requests.limits.tunable.clone(),
     );
     move || {
@@ -181,13 +177,13 @@ fn space(
     }
 }
 
-fn leadership_links(actors: &Unlinked, notices: Port<Notice>) -> leadership::Links {
+fn leadership_links(graph: &Graph, notices: Port<Notice>) -> leadership::Links {
     leadership::Links {
-        raft: actors.status.clone(),
-        connections: actors.connections.clone(),
-        outbox: actors.outbox.clone(),
-        transfer: actors.raft.ports.transfer_leader.clone(),
-        commands: actors.raft.leader_commands(),
+        raft: graph.status.clone(),
+        connections: graph.connections.clone(),
+        outbox: graph.outbox.clone(),
+        transfer: graph.ports.raft.transfer_leader.clone(),
+        commands: graph.ports.leader_commands.clone(),
         notices,
     }
 }

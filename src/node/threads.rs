@@ -1,7 +1,10 @@
 //! The threads that actors run on.
 
 use actix_rt::{Arbiter, ArbiterHandle, System};
+use rusd_messages::Clock;
+use rusd_messages::ticker::StartTicking;
 use std::io;
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use tokio::runtime::Handle;
 
@@ -21,6 +24,10 @@ pub struct Threads {
     pub timers: ArbiterHandle,
     /// The auth actor, which reads key files and signs tokens.
     pub auth: ArbiterHandle,
+    /// The clock that ticks are made from.
+    pub clock: Clock,
+    /// Dropping it ends the ticks.
+    ticking: Arc<()>,
 }
 
 impl Threads {
@@ -53,7 +60,14 @@ impl Threads {
             watch,
             timers,
             auth,
+            clock: Clock::start(),
+            ticking: Arc::default(),
         })
+    }
+
+    /// Makes an actor tick itself for as long as the threads exist.
+    pub fn ticks(&self) -> StartTicking {
+        StartTicking::new(self.clock, &self.ticking)
     }
 
     /// Ends them, and waits until they have ended. What an actor still has to do is dropped: stop the actors first.

@@ -53,16 +53,18 @@ impl Server {
     pub(super) fn new(options: ServeOptions, clients: Placement) -> Self {
         let limits = [
             options.connections.clone(),
-            Arc::new(Semaphore::new(extra_connections())),
+            Arc::new(Semaphore::new(extra_connections(options.budget))),
         ];
+        let budget = options.budget;
+        let memory = || Arc::new(Memory::new(&budget.clients));
         let reserve = |probes| Reserve::new(limits.clone(), reserve_connections(), probes);
         Self {
             client_reserve: reserve(Probes::ByRequest),
             metrics_reserve: reserve(Probes::All),
-            probe_memory: Arc::default(),
+            probe_memory: memory(),
             options,
             clients,
-            memory: Arc::default(),
+            memory: memory(),
             served: JoinSet::new(),
             peers: JoinSet::new(),
             peer_addresses: Vec::new(),

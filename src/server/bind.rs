@@ -2,6 +2,7 @@
 
 use super::ServeError;
 use super::limits::{connection_limit, peer_connection_limit};
+use rusd_messages::MemoryBudget;
 use rusd_net::listen::handshakes::Handshakes;
 use rusd_net::listen::keepalive::KeepAlivePolicy;
 use rusd_net::listen::{Address, ListenError, Listener, ServeOptions, SocketOptions};
@@ -53,6 +54,7 @@ pub(super) struct Listeners {
 pub(super) fn bind_all(
     listen: Listen,
     tls: &Endpoints,
+    budget: &'static MemoryBudget,
 ) -> Result<(Listeners, ServeOptions, Arc<Origins>), ServeError> {
     let Listen {
         client_urls,
@@ -68,7 +70,7 @@ pub(super) fn bind_all(
         keepalive_min_time,
         keepalive,
     } = listen;
-    let connections = Arc::new(Semaphore::new(connection_limit()?));
+    let connections = Arc::new(Semaphore::new(connection_limit(budget)?));
     let clients = SocketOptions {
         reuse_port,
         reuse_address,
@@ -101,6 +103,7 @@ pub(super) fn bind_all(
         },
         connections,
         closes: Default::default(),
+        budget,
     };
     let origins = Origins {
         hosts: names(host_whitelist),

@@ -6,6 +6,7 @@ use crate::node::{self, Membership, Node, NodeError, NodeParts, Parts, StartGate
 use rusd_disk::adoption::{Locked, nearby, purge_risk};
 use rusd_disk::membership::MembershipFiles;
 use rusd_disk::{DataDir, DataDirError, DiskError, ForceMarker};
+use rusd_messages::MemoryBudget;
 use rusd_net::tls::Connector;
 use rusd_peer::Standing;
 use rusd_settings::{AutoMembership, Config, InitialClusterState};
@@ -102,17 +103,28 @@ impl Launch {
         mut parts: NodeParts,
         held: &mut Option<DataDir>,
         connector: Connector,
+        budget: &'static MemoryBudget,
     ) -> Result<Node, ServeError> {
         let Self(mode, marker) = self;
         let (places, membership) = match mode {
             Mode::Manual(directory) => {
-                return open(parts, *directory, &marker, held, connector).await;
+                return open(parts, *directory, &marker, held, connector, budget).await;
             }
             Mode::Automatic(places, membership) => (places, membership),
         };
         membership.opens(&mut parts).await;
-        let opened =
-            async { open(parts, Directory::lock(&places)?, &marker, held, connector).await }.await;
+        let opened = async {
+            open(
+                parts,
+                Directory::lock(&places)?,
+                &marker,
+                held,
+                connector,
+                budget,
+            )
+            .await
+        }
+        .await;
         match &opened {
             Ok(node) => membership.attach(node),
             Err(ServeError::Node(NodeError::Disk(DiskError::Log(error)))) if error.is_fork() => {
@@ -150,6 +162,7 @@ async fn open(
     marker: &ForceMarker,
     held: &mut Option<DataDir>,
     connector: Connector,
+    budget: &'static MemoryBudget,
 ) -> Result<Node, ServeError> {
     if matches!(locked, Directory::Unused { .. }) {
         parts.pass_start_gate(&connector).await?;
@@ -158,7 +171,7 @@ async fn open(
         Locked::Rusd(data_dir) => data_dir,
         Locked::Etcd(etcd) => node::adopt(etcd, &parts, &connector).await?,
     };
-    let node = Node::launch(parts, held.insert(data_dir), connector).await?;
+    let node = Node::launch(parts, held.insert(data_dir), connector, budget).await?;
     marker.note_start()?;
     Ok(node)
 }

@@ -33,20 +33,19 @@ pub(super) fn reserve_connections() -> usize {
 }
 
 /// How many client connections the open files and the memory limit always allow.
-pub(super) fn connection_limit() -> Result<usize, ServeError> {
-    Ok(connections_by_files()?.min(MemoryBudget::of_process().clients.connections))
+pub(super) fn connection_limit(budget: &MemoryBudget) -> Result<usize, ServeError> {
+    Ok(connections_by_files(budget)?.min(budget.clients.connections))
 }
 
 /// How many more they allow while memory is ample.
-pub(super) fn extra_connections() -> usize {
-    let budget = &MemoryBudget::of_process().clients;
-    let most = connections_by_files()
+pub(super) fn extra_connections(budget: &MemoryBudget) -> usize {
+    let most = connections_by_files(budget)
         .unwrap_or(0)
-        .min(budget.connections_max);
-    most.saturating_sub(budget.connections)
+        .min(budget.clients.connections_max);
+    most.saturating_sub(budget.clients.connections)
 }
 
-fn connections_by_files() -> Result<usize, ServeError> {
+fn connections_by_files(budget: &MemoryBudget) -> Result<usize, ServeError> {
     match rusd_process::open_files_limit() {
         None => Ok(Semaphore::MAX_PERMITS),
         Some(limit) if limit <= RESERVED_FILES => Err(ServeError::OpenFiles { limit }),
@@ -54,7 +53,7 @@ fn connections_by_files() -> Result<usize, ServeError> {
             .unwrap_or(usize::MAX)
             .saturating_sub(peer_connection_limit() - PEER_CONNECTIONS_MIN)
             .saturating_sub(2 * (reserve_connections() - RESERVE_CONNECTIONS_MIN))
-            .saturating_sub(rusd_process::Pools::of_process().later_files())
+            .saturating_sub(rusd_process::Pools::for_machine(budget).later_files())
             .min(Semaphore::MAX_PERMITS)),
     }
 }

@@ -26,6 +26,7 @@ use launch::{Held, membership_error};
 use runtimes::{Runtimes, runtime};
 use rusd_disk::DataDir;
 use rusd_members::participation::LINGER_MS;
+use rusd_messages::MemoryBudget;
 use rusd_net::listen::Placement;
 use rusd_net::tls::Endpoints;
 use rusd_process::{ServiceState, StopSignal};
@@ -60,7 +61,7 @@ pub fn run(config: Config) -> Result<Ended, ServeError> {
     rusd_rpc::http::metrics::init();
     rusd_process::metrics::init();
     let mut parts = Parts::of(config.clone());
-    rusd_process::limit_memory(parts.memory_limit_bytes);
+    let budget = rusd_process::limit_memory(parts.memory_limit_bytes);
     crate::node::backup::obstacles::report(&config);
     let compared = insight::compared(&config);
     rusd_api::metrics::init(parts.metrics == MetricsDetail::Extensive);
@@ -71,9 +72,9 @@ pub fn run(config: Config) -> Result<Ended, ServeError> {
     let locked = Held::lock(config, &mut parts)?;
     // The directory stays locked until the runtimes have stopped.
     let mut held = None;
-    let runtimes = Runtimes::start()?;
+    let runtimes = Runtimes::start(budget)?;
     let serving = serve(
-        parts,
+        (parts, budget),
         compared,
         root,
         locked,
@@ -137,7 +138,7 @@ fn caught(signal: Result<io::Result<StopSignal>, JoinError>) -> Result<StopSigna
 
 /// Serves until something ends it.
 async fn serve(
-    parts: Parts,
+    (parts, budget): (Parts, &'static MemoryBudget),
     compared: insight::Compared,
     root: Option<Arc<InitialRoot>>,
     locked: Held,
@@ -146,10 +147,10 @@ async fn serve(
     signal: &mut JoinHandle<io::Result<StopSignal>>,
 ) -> Result<Ended, ServeError> {
     let tls = Endpoints::load(&parts.tls, &parts.listen)?;
-    let (mut listeners, options, origins) = bind_all(parts.listen.clone(), &tls)?;
+    let (mut listeners, options, origins) = bind_all(parts.listen.clone(), &tls, budget)?;
     let setup = insight::setup(&parts, &origins, compared);
     let mut server = Server::new(options, clients);
-    let operations = Operations::start(parts.operations)?;
+    let operations = Operations::start(parts.operations, budget)?;
     let connector = tls.connector.with_local_address(parts.local_address);
     let gate = parts.node.start_gate();
     gate.open(&parts.listen.peer_urls);
@@ -170,7 +171,7 @@ async fn serve(
     let mut end = End::new(signal, membership.clone());
     // An adoption may take long, and a member without data may wait long for others.
     let mut node = tokio::select! {
-        node = launch.run(parts.node, held, connector) => match node {
+        node = launch.run(parts.node, held, connector, budget) => match node {
             Err(ServeError::Node(error)) if error.report_removal() => return end.by_removal(),
             node => node?,
         },

@@ -1,6 +1,7 @@
 //! The runtimes that serve the network. `listen/placement.rs` says why there are several.
 
 use super::{ServeError, disk_waits};
+use rusd_messages::MemoryBudget;
 use rusd_net::listen::{Lane, Placement};
 use rusd_process::Pools;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -65,8 +66,8 @@ impl Lanes {
 }
 
 impl Runtimes {
-    pub(super) fn start() -> Result<Self, ServeError> {
-        let pools = Pools::of_process();
+    pub(super) fn start(budget: &MemoryBudget) -> Result<Self, ServeError> {
+        let pools = Pools::for_machine(budget);
         let shared = runtime("shared", pools.shared_workers)?;
         let mut lanes = Lanes {
             pools,

@@ -1,20 +1,18 @@
 //! The shell: gives the core its inputs, and performs its effects.
 
-mod ticking;
-
 use crate::core::{AuthConfig, Core, Effect};
-use crate::start::Links;
 use crate::{SigningKeys, Work};
 use actix::fut::{ActorFutureExt, wrap_future};
-use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
+use actix::{Actor, ActorContext, AsyncContext, Context};
 use prometheus::IntCounter;
 use rand::distr::{Alphabetic, SampleString};
 use rusd_messages::auth::{HashPassword, Login, ReloadKeys};
+use rusd_messages::cells::simple_tokens::SimpleTokens;
 use rusd_messages::metrics::counter;
 use rusd_messages::ticker::{Ticker, Ticking};
-use rusd_messages::{Pending, Reply, Seldom, Stop, receive};
+use rusd_messages::{Pending, Port, Proposer, Reply, Seldom, Stop, receive};
 use rusd_proto::EtcdError;
-use rusd_state::auth::Auth;
+use rusd_state::auth::{Auth, AuthViews};
 use std::sync::{Arc, LazyLock};
 
 /// The random part of a simple token: 91 bits.
@@ -27,11 +25,25 @@ pub(crate) static FAILED_LOGINS: LazyLock<IntCounter> = LazyLock::new(|| {
     )
 });
 
-pub(crate) struct AuthActor {
+/// What the auth actor sends to, and what it reads.
+#[derive(Clone, Debug)]
+pub struct Links {
+    /// Takes logins to the log.
+    pub proposer: Proposer,
+    /// The bcrypt workers: as many as the configuration says.
+    pub workers: Port<Work>,
+    /// The published users and roles.
+    pub auth: AuthViews,
+    /// The simple tokens that the state machine has entered.
+    pub tokens: Arc<SimpleTokens>,
+}
+
+/// The actor.
+pub struct AuthActor {
     ticker: Ticker,
     core: Core,
     keys: Option<Arc<SigningKeys>>,
-    links: Option<Links>,
+    links: Links,
     failed_logins: Seldom,
 }
 
@@ -39,43 +51,27 @@ impl Actor for AuthActor {
     type Context = Context<Self>;
 }
 
-pub(crate) struct Connect(pub(crate) Links);
-
-impl actix::Message for Connect {
-    type Result = ();
-}
-
-impl Handler<Connect> for AuthActor {
-    type Result = ();
-
-    fn handle(&mut self, Connect(links): Connect, _: &mut Context<Self>) {
-        self.links = Some(links);
-    }
-}
-
 impl AuthActor {
-    pub(crate) fn new(config: AuthConfig, keys: Option<Arc<SigningKeys>>) -> Self {
+    pub(crate) fn new(config: AuthConfig, keys: Option<Arc<SigningKeys>>, links: Links) -> Self {
         Self {
             ticker: Ticker::default(),
             core: Core::new(config),
             keys,
-            links: None,
+            links,
             failed_logins: Seldom::default(),
         }
     }
 
     /// Gives the core one input, with the newest users and roles.
     fn turn(&mut self, context: &mut Context<Self>, input: impl FnOnce(&mut Core, &Auth)) {
-        let Some(links) = &self.links else {
-            return;
-        };
-        input(&mut self.core, &links.auth.load());
+        input(&mut self.core, &self.links.auth.load());
         for effect in self.core.effects() {
-            self.perform(effect, links, context);
+            self.perform(effect, context);
         }
     }
 
-    fn perform(&self, effect: Effect, links: &Links, context: &mut Context<Self>) {
+    fn perform(&self, effect: Effect, context: &mut Context<Self>) {
+        let links = &self.links;
         match effect {
             Effect::Bcrypt(id, task) => {
                 let (reply, pending) = Reply::channel();
@@ -129,6 +125,23 @@ fn report<T: 'static>(
         });
     });
     context.spawn(turn);
+}
+
+impl Ticking for AuthActor {
+    /// Requests check the age of a token themselves.
+    const SLEEP_MS_MAX: u64 = 10_000;
+
+    fn ticker(&mut self) -> &mut Ticker {
+        &mut self.ticker
+    }
+
+    fn tick(&mut self, now_ms: u64, context: &mut Context<Self>) {
+        self.turn(context, |core, _| core.tick(now_ms));
+    }
+
+    fn next_tick_ms(&self) -> Option<u64> {
+        self.core.next_tick_ms()
+    }
 }
 
 receive! { ticking AuthActor:

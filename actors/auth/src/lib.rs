@@ -30,9 +30,10 @@ mod stored_hash;
 mod workers;
 
 pub use self::core::{AuthConfig, TokenKind};
+pub use actor::{AuthActor, Links};
 pub use jwt::{Claims, Jwt};
 pub use keys::SigningKeys;
 pub use rusd_messages::auth::Source;
 pub use sign_method::SignMethod;
-pub use start::{Links, Ports, Started, start};
+pub use start::{Ports, mailbox, start};
 pub use workers::{Work, spawn_workers};

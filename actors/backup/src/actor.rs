@@ -6,7 +6,8 @@ use crate::metrics::Report;
 use crate::worker::Member;
 use actix::{Actor, ActorContext, Context};
 use rusd_messages::backup::BackUp;
-use rusd_messages::{Reply, Stop, Tick, receive};
+use rusd_messages::ticker::{Ticker, Ticking};
+use rusd_messages::{Reply, Stop, receive};
 use std::sync::Arc;
 
 /// A sample that took longer than this is taken again, because the delay would look like a step of the wall clock.
@@ -14,16 +15,19 @@ const SAMPLE_MS_MAX: u64 = 100;
 /// How long a stopping member waits for its last upload.
 const STOP_TIMEOUT_MS: u64 = 3_000;
 
-pub(crate) struct Backup {
-    pub core: Core,
-    pub member: Arc<dyn Member + Send + Sync>,
+/// The actor.
+pub struct Backup {
+    pub(crate) ticker: Ticker,
+    pub(crate) interval_ms: u64,
+    pub(crate) core: Core,
+    pub(crate) member: Arc<dyn Member + Send + Sync>,
     /// The queues of the worker threads. The core has at most one job in each. Dropping them ends the threads.
-    pub quick: flume::Sender<Box<Job>>,
-    pub slow: flume::Sender<Box<Job>>,
-    pub proofs: flume::Sender<Proof>,
-    pub report: Report,
+    pub(crate) quick: flume::Sender<Box<Job>>,
+    pub(crate) slow: flume::Sender<Box<Job>>,
+    pub(crate) proofs: flume::Sender<Proof>,
+    pub(crate) report: Report,
     /// The reply to `Stop`, and its deadline.
-    pub stopping: Option<(Reply<()>, u64)>,
+    pub(crate) stopping: Option<(Reply<()>, u64)>,
 }
 
 /// What a worker thread has done.
@@ -37,7 +41,7 @@ impl Actor for Backup {
 }
 
 impl Backup {
-    fn tick(&mut self) {
+    fn sample(&mut self) {
         for _ in 0..3 {
             let (before_ms, sample) = (self.member.now_ms(), self.member.sample());
             let now_ms = self.member.now_ms();
@@ -76,13 +80,29 @@ impl Backup {
     }
 }
 
-receive! { Backup:
-    Tick => |actor, tick, context| {
-        actor.tick();
-        actor.perform(context);
-    };
+impl Ticking for Backup {
+    fn ticker(&mut self) -> &mut Ticker {
+        &mut self.ticker
+    }
+
+    fn tick(&mut self, _: u64, context: &mut Context<Self>) {
+        self.sample();
+        self.perform(context);
+    }
+
+    fn next_tick_ms(&self) -> Option<u64> {
+        Some(0)
+    }
+
+    /// This is the resolution of a restore to a time.
+    fn period_ms(&self) -> u64 {
+        self.interval_ms.clamp(10, 100)
+    }
+}
+
+receive! { ticking Backup:
     Done => |actor, done, context| {
-        actor.tick();
+        actor.sample();
         match done {
             Done::Job(outcome) => actor.core.done(*outcome),
             Done::Proof(result) => actor.core.proved(result),
@@ -90,12 +110,12 @@ receive! { Backup:
         actor.perform(context);
     };
     BackUp => |actor, asked, context| {
-        actor.tick();
+        actor.sample();
         asked.reply.send(actor.core.order(asked.order));
         actor.perform(context);
     };
     Stop => |actor, stop, context| {
-        actor.tick();
+        actor.sample();
         actor.core.stop();
         actor.stopping = Some((stop.reply, actor.member.now_ms() + STOP_TIMEOUT_MS));
         actor.perform(context);

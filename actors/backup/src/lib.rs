@@ -27,7 +27,8 @@ mod worker;
 pub use self::core::{
     Config, Core, Effect, Health, Options, Reading, Sample, Status, Surroundings, silence_ms,
 };
+pub use actor::Backup;
 pub use job::{Job, Listing, Maintained, Outcome, Proof, Proved, Survey, Task, Uploaded};
 pub use lineage::{FormerLog, Lineage};
-pub use start::{Ports, Settings, start, start_with};
+pub use start::{Ports, Settings, mailbox, start};
 pub use worker::{Member, Worker};

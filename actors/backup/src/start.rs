@@ -7,10 +7,10 @@ use crate::job::{Job, Outcome, Proof};
 use crate::metrics::Report;
 use crate::retention::Retention;
 use crate::worker::{Member, Worker};
-use actix::{Actor, ArbiterHandle};
+use actix::ArbiterHandle;
 use rusd_backup_archive::{Access, ArchiveError, Identities, Location, Recipients, Store};
 use rusd_messages::backup::BackUp;
-use rusd_messages::{Port, Stop, Tick};
+use rusd_messages::{Mailbox, Port, Stop, Tick};
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -30,7 +30,9 @@ pub struct Settings {
 /// What the actor receives.
 #[derive(Clone, Debug)]
 pub struct Ports {
-    /// Time. The period of the ticks is the resolution of a restore to a time.
+    /// An operator's orders.
+    pub orders: Port<BackUp>,
+    /// Time.
     pub tick: Port<Tick>,
     /// Uploads the last entries and ends the actor. Send it before Raft stops.
     pub stop: Port<Stop>,
@@ -47,22 +49,26 @@ struct Shared {
     retention: Retention,
 }
 
-/// Starts the actor on an arbiter, which it may share. Call it before Raft can truncate its log.
-pub fn start(
-    arbiter: &ArbiterHandle,
-    settings: Settings,
-    member: Arc<dyn Member + Send + Sync>,
-) -> io::Result<Ports> {
-    start_with(arbiter, settings, (Options::default(), None), member).map(|(ports, _)| ports)
+/// The mailbox, and its ports. They can be used before the actor starts.
+pub fn mailbox() -> (Mailbox<Backup>, Ports) {
+    let mailbox = Mailbox::default();
+    let ports = Ports {
+        orders: mailbox.port("backup_order", 16),
+        tick: mailbox.port("backup_tick", 1),
+        stop: mailbox.port("backup_stop", 1),
+    };
+    (mailbox, ports)
 }
 
-/// As [`start`], with all options and the file of the private key. Also returns the port for an operator's orders.
-pub fn start_with(
+/// Starts the actor on an arbiter, which it may share. `identity` is the file of the private key. Call it before Raft
+/// can truncate its log.
+pub fn start(
+    mailbox: Mailbox<Backup>,
     arbiter: &ArbiterHandle,
     settings: Settings,
     (mut options, identity): (Options, Option<PathBuf>),
     member: Arc<dyn Member + Send + Sync>,
-) -> io::Result<(Ports, Port<BackUp>)> {
+) -> io::Result<()> {
     options.recipients = settings.recipients.fingerprint();
     options.has_identity = identity.is_some();
     options.archive = rusd_backup_archive::Provenance::archive_id(&settings.location);
@@ -78,15 +84,16 @@ pub fn start_with(
         proofs,
         report: Report::new(settings.config.policy.interval_ms, options),
         stopping: None,
+        ticker: Default::default(),
+        interval_ms: settings.config.policy.interval_ms,
     };
-    let address = Backup::start_in_arbiter(arbiter, move |_| actor);
     let lower_priority = settings.lower_priority;
     let shared = Arc::new(Shared {
         retention: Retention::new(settings.config.member, settings.config.policy.retention_ms),
         settings,
         member,
         store: Mutex::default(),
-        done: Port::new("backup_done", 3, &address),
+        done: mailbox.port("backup_done", 3),
         identity,
     });
     let thread = |name: &str| std::thread::Builder::new().name(name.to_owned());
@@ -100,11 +107,8 @@ pub fn start_with(
         lower_priority();
         for_proofs.prove(&proof_jobs);
     })?;
-    let ports = Ports {
-        tick: Port::new("backup_tick", 1, &address),
-        stop: Port::new("backup_stop", 1, &address),
-    };
-    Ok((ports, Port::new("backup_order", 16, &address)))
+    mailbox.start(arbiter, actor);
+    Ok(())
 }
 
 impl Shared {

@@ -1,21 +1,38 @@
 //! The shell: messages in, proposals and steps out, and what operators read in the log.
 #![allow(clippy::disallowed_methods)]
 
-mod ticking;
-
 use crate::metrics;
 use crate::pacing::{Pace, Pacing};
 use crate::policy::{AutoCompaction, AutoMode};
 use crate::report;
-use crate::start::CompactorConfig;
-use actix::{Actor, ActorContext, Context, Handler};
+use actix::{Actor, ActorContext, Context};
 use rusd_messages::compactor::{CompactStepped, CompactionPending, RevisionAdvanced};
 use rusd_messages::mvcc::CompactStep;
-use rusd_messages::ticker::Ticker;
+use rusd_messages::ticker::{Ticker, Ticking};
 use rusd_messages::{Dropped, Pending, Port, Proposer, Role, RoleChanged, Stop, Term, receive};
 use rusd_proto::etcdserverpb::{CompactionRequest, InternalRaftRequest};
 use rusd_proto::{ApplyResult, EtcdError};
 use std::time::{Duration, Instant};
+
+/// Settings of the compactor.
+#[derive(Clone, Copy, Debug)]
+pub struct CompactorConfig {
+    /// `--auto-compaction-mode` and `--auto-compaction-retention`.
+    pub auto: AutoMode,
+    /// `--compaction-batch-limit`: records removed in one go.
+    pub batch_records: usize,
+    /// `--compaction-sleep-interval`: the pause after each batch.
+    pub pause_ms: u64,
+}
+
+impl CompactorConfig {
+    fn pace(&self) -> Pace {
+        Pace {
+            step_records: self.batch_records.max(1),
+            pause_ms: self.pause_ms,
+        }
+    }
+}
 
 struct Proposed {
     revision: i64,
@@ -23,13 +40,22 @@ struct Proposed {
     pending: Pending<ApplyResult>,
 }
 
-/// The actor. It does nothing until it is connected.
-pub(crate) struct Compactor {
+/// Who the compactor tells.
+#[derive(Clone, Debug)]
+pub struct Links {
+    /// Raft.
+    pub proposer: Proposer,
+    /// The state machine.
+    pub compact_step: Port<CompactStep>,
+}
+
+/// The actor.
+pub struct Compactor {
     ticker: Ticker,
     auto: AutoMode,
     policy: AutoCompaction,
     pacing: Pacing,
-    connected: Option<Connect>,
+    links: Links,
     /// What is proposed, is proposed as the leader of this term.
     term: Term,
     proposed: Option<Proposed>,
@@ -39,36 +65,18 @@ pub(crate) struct Compactor {
     removal_started: Option<Instant>,
 }
 
-/// Hands a started actor whom it tells.
-pub(crate) struct Connect {
-    pub(crate) proposer: Proposer,
-    pub(crate) compact_step: Port<CompactStep>,
-}
-
-impl actix::Message for Connect {
-    type Result = ();
-}
-
 impl Actor for Compactor {
     type Context = Context<Self>;
 }
 
-impl Handler<Connect> for Compactor {
-    type Result = ();
-
-    fn handle(&mut self, connect: Connect, _: &mut Context<Self>) {
-        self.connected = Some(connect);
-    }
-}
-
 impl Compactor {
-    pub(crate) fn new(auto: AutoMode, pace: Pace) -> Self {
+    pub(crate) fn new(config: CompactorConfig, links: Links) -> Self {
         Self {
             ticker: Ticker::default(),
-            auto,
-            policy: AutoCompaction::new(auto),
-            pacing: Pacing::new(pace),
-            connected: None,
+            auto: config.auto,
+            policy: AutoCompaction::new(config.auto),
+            pacing: Pacing::new(config.pace()),
+            links,
             term: Term::default(),
             proposed: None,
             step_started: None,
@@ -77,9 +85,6 @@ impl Compactor {
     }
 
     fn propose(&mut self, revision: i64) {
-        let Some(connected) = &self.connected else {
-            return;
-        };
         report::proposing(self.auto, revision);
         let started = Instant::now();
         let request = InternalRaftRequest {
@@ -89,8 +94,7 @@ impl Compactor {
             }),
             ..Default::default()
         };
-        let proposed = connected.proposer.propose_in(self.term, request);
-        match proposed {
+        match self.links.proposer.propose_in(self.term, request) {
             Ok(pending) => {
                 self.proposed = Some(Proposed {
                     revision,
@@ -131,11 +135,8 @@ impl Compactor {
         let Some(max_records) = self.pacing.step() else {
             return;
         };
-        let told = self
-            .connected
-            .as_ref()
-            .map(|connected| connected.compact_step.tell(CompactStep { max_records }));
-        if matches!(told, Some(Ok(()))) {
+        let told = self.links.compact_step.tell(CompactStep { max_records });
+        if told.is_ok() {
             let now = Instant::now();
             self.step_started = Some(now);
             self.removal_started.get_or_insert(now);
@@ -159,6 +160,38 @@ impl Compactor {
     fn pending(&mut self, revision: i64) {
         self.pacing.pending(revision);
         self.step();
+    }
+}
+
+impl Ticking for Compactor {
+    fn ticker(&mut self) -> &mut Ticker {
+        &mut self.ticker
+    }
+
+    fn tick(&mut self, now_ms: u64, _: &mut Context<Self>) {
+        self.settle();
+        if let Some(revision) = self.policy.tick(now_ms) {
+            self.propose(revision);
+        }
+        self.pacing.tick(now_ms);
+        self.step();
+    }
+
+    fn next_tick_ms(&self) -> Option<u64> {
+        let answer_ms = self.proposed.as_ref().map(|_| 0);
+        [
+            answer_ms,
+            self.policy.next_tick_ms(),
+            self.pacing.next_tick_ms(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
+    }
+
+    /// The default pause between two steps of a compaction.
+    fn period_ms(&self) -> u64 {
+        10
     }
 }
 

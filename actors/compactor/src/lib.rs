@@ -24,5 +24,6 @@ pub mod policy;
 mod report;
 mod start;
 
+pub use actor::{Compactor, CompactorConfig, Links};
 pub use policy::AutoMode;
-pub use start::{CompactorConfig, Links, Ports, Started, start};
+pub use start::{Ports, mailbox, start};

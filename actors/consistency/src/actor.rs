@@ -1,21 +1,30 @@
 //! The shell: passes messages to the core, and its effects to the transport and to Raft.
 
-mod ticking;
-
 use crate::checker::{Check, Checker, Effect, alarm_request};
-use crate::start::Links;
-use actix::{Actor, ActorContext, Context, Handler};
+use actix::{Actor, ActorContext, Context};
 use rusd_messages::consistency::{Collect, Collected};
 use rusd_messages::members::MembersChanged;
 use rusd_messages::participation::Ruling;
-use rusd_messages::ticker::Ticker;
-use rusd_messages::{Pending, Reply, RoleChanged, Stop, receive};
+use rusd_messages::ticker::{Ticker, Ticking};
+use rusd_messages::{Pending, Port, Proposer, Reply, RoleChanged, Stop, receive};
 use tracing::warn;
 
-pub(crate) struct Consistency {
+/// What the consistency actor sends to.
+#[derive(Clone, Debug)]
+pub struct Links {
+    /// The transport.
+    pub collect: Port<Collect>,
+    /// Raft, for the result of the check after a restore.
+    pub raft: Port<Ruling>,
+    /// Takes alarms to the log.
+    pub proposer: Proposer,
+}
+
+/// The actor.
+pub struct Consistency {
     ticker: Ticker,
     checker: Checker,
-    links: Option<Links>,
+    links: Links,
     /// At most one for each check.
     collecting: Vec<(Check, Pending<Collected>)>,
 }
@@ -24,32 +33,18 @@ impl Actor for Consistency {
     type Context = Context<Self>;
 }
 
-pub(crate) struct Connect(pub(crate) Links);
-
-impl actix::Message for Connect {
-    type Result = ();
-}
-
-impl Handler<Connect> for Consistency {
-    type Result = ();
-
-    fn handle(&mut self, Connect(links): Connect, _: &mut Context<Self>) {
-        self.links = Some(links);
-    }
-}
-
 impl Consistency {
-    pub(crate) fn new(checker: Checker) -> Self {
+    pub(crate) fn new(checker: Checker, links: Links) -> Self {
         Self {
             ticker: Ticker::default(),
             checker,
-            links: None,
+            links,
             collecting: Vec::new(),
         }
     }
 
     fn run_checks(&mut self, now_ms: u64) {
-        let Some(links) = &self.links else { return };
+        let links = &self.links;
         self.checker.tick(now_ms);
         self.collecting.retain_mut(|(check, pending)| {
             let Some(answer) = pending.now() else {
@@ -75,6 +70,23 @@ impl Consistency {
                     Err(error) => warn!(%error, %member, "cannot raise the CORRUPT alarm"),
                 },
             }
+        }
+    }
+}
+
+impl Ticking for Consistency {
+    fn ticker(&mut self) -> &mut Ticker {
+        &mut self.ticker
+    }
+
+    fn tick(&mut self, now_ms: u64, _: &mut Context<Self>) {
+        self.run_checks(now_ms);
+    }
+
+    fn next_tick_ms(&self) -> Option<u64> {
+        match self.collecting.is_empty() {
+            true => self.checker.next_tick_ms(),
+            false => Some(0),
         }
     }
 }

@@ -18,5 +18,6 @@ mod checker;
 pub mod hashes;
 mod start;
 
+pub use actor::{Consistency, Links};
 pub use checker::{Check, Checker, ConsistencyConfig, Effect, alarm_request};
-pub use start::{Links, Ports, Started, start};
+pub use start::{Ports, mailbox, start};

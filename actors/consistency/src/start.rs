@@ -1,29 +1,15 @@
-//! How the consistency actor is started and connected, and what it receives.
+//! How the consistency actor is started, and what it receives.
 
-use crate::actor::{Connect, Consistency};
+use crate::actor::{Consistency, Links};
 use crate::checker::Checker;
-use actix::{Actor, Addr, ArbiterHandle};
-use rusd_messages::consistency::Collect;
+use actix::ArbiterHandle;
 use rusd_messages::members::MembersChanged;
-use rusd_messages::participation::Ruling;
-use rusd_messages::ticker::StartTicking;
-use rusd_messages::{Port, Proposer, RoleChanged, Stop, Tick};
+use rusd_messages::{Mailbox, Port, RoleChanged, Stop, Tick};
 
 /// Changes of members and alarms are rare; the credits of Apply bound them.
 const CHANGES_QUEUE: usize = 4_096;
 /// Role changes come seconds apart.
 const ROLES_QUEUE: usize = 64;
-
-/// What the consistency actor sends to.
-#[derive(Clone, Debug)]
-pub struct Links {
-    /// The transport.
-    pub collect: Port<Collect>,
-    /// Raft, for the result of the check after a restore.
-    pub raft: Port<Ruling>,
-    /// Takes alarms to the log.
-    pub proposer: Proposer,
-}
 
 /// What the consistency actor receives.
 #[derive(Clone, Debug)]
@@ -38,35 +24,24 @@ pub struct Ports {
     pub stop: Port<Stop>,
 }
 
-/// A started actor, which checks nothing until it is connected.
-#[derive(Debug)]
-pub struct Started {
-    /// Its ports.
-    pub ports: Ports,
-    address: Addr<Consistency>,
-}
-
-impl Started {
-    /// The port that makes it tick itself.
-    pub fn ticker(&self) -> Port<StartTicking> {
-        Port::new("consistency_ticker", 1, &self.address)
-    }
-
-    /// Connects it.
-    pub fn connect(self, links: Links) -> Ports {
-        self.address.do_send(Connect(links));
-        self.ports
-    }
+/// The mailbox, and its ports. They can be used before the actor starts.
+pub fn mailbox() -> (Mailbox<Consistency>, Ports) {
+    let mailbox = Mailbox::default();
+    let ports = Ports {
+        changed: mailbox.port("consistency_changed", CHANGES_QUEUE),
+        role: mailbox.port("consistency_role", ROLES_QUEUE),
+        tick: mailbox.port("consistency_tick", 1),
+        stop: mailbox.port("consistency_stop", 1),
+    };
+    (mailbox, ports)
 }
 
 /// Starts the actor on an arbiter, which it may share.
-pub fn start(arbiter: &ArbiterHandle, checker: Checker) -> Started {
-    let address = Consistency::start_in_arbiter(arbiter, move |_| Consistency::new(checker));
-    let ports = Ports {
-        changed: Port::new("consistency_changed", CHANGES_QUEUE, &address),
-        role: Port::new("consistency_role", ROLES_QUEUE, &address),
-        tick: Port::new("consistency_tick", 1, &address),
-        stop: Port::new("consistency_stop", 1, &address),
-    };
-    Started { ports, address }
+pub fn start(
+    mailbox: Mailbox<Consistency>,
+    arbiter: &ArbiterHandle,
+    checker: Checker,
+    links: Links,
+) {
+    mailbox.start(arbiter, Consistency::new(checker, links));
 }

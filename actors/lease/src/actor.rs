@@ -1,30 +1,39 @@
 //! The shell: messages in, proposals and answers out.
 
-pub(crate) mod handover;
-mod ticking;
-
 use crate::metrics;
 use crate::proposal::Proposal;
-use crate::start::Links;
 use crate::timer::{LeaseTimer, Renewal, Settled};
 use crate::waiting::Waiting;
-use actix::{Actor, ActorContext, Context, Handler};
+use actix::{Actor, ActorContext, Context};
 use rusd_messages::lease::{
     KeepAlive, LeaseChange, LeaseTimes, LeasesChanged, ListLeases, TimeToLive,
 };
-use rusd_messages::ticker::Ticker;
-use rusd_messages::{Clock, LeaseId, Pending, Role, RoleChanged, Stop, Term, receive};
+use rusd_messages::ticker::{Ticker, Ticking};
+use rusd_messages::{
+    Clock, LeaseId, Pending, Port, Proposer, RaftStatus, Role, RoleChanged, Stop, Term, receive,
+};
 use rusd_proto::{ApplyResult, EtcdError};
 use std::collections::HashMap;
+use std::sync::Arc;
+
+/// What the lease timer sends to.
+#[derive(Clone, Debug)]
+pub struct Links {
+    /// Takes revocations and checkpoints to the log.
+    pub proposer: Proposer,
+    /// The transport, for the remaining times of leases after a handover.
+    pub send_times: Port<LeaseTimes>,
+    /// Shows the commit index, and which terms have ended by a handover.
+    pub raft: Arc<RaftStatus>,
+}
 
 /// The actor.
-pub(crate) struct Lease {
+pub struct Lease {
     ticker: Ticker,
     timer: LeaseTimer,
     clock: Clock,
     waiting: Waiting,
-    links: Option<Links>,
-    handover: Option<handover::HandoverLinks>,
+    links: Links,
     /// What is proposed, is proposed as the leader of this term.
     term: Term,
     /// The newest revocation of each lease that is on its way out, to learn early that Raft was too busy for it.
@@ -35,30 +44,14 @@ impl Actor for Lease {
     type Context = Context<Self>;
 }
 
-pub(crate) struct Connect(pub(crate) Links);
-
-impl actix::Message for Connect {
-    type Result = ();
-}
-
-impl Handler<Connect> for Lease {
-    type Result = ();
-
-    fn handle(&mut self, Connect(links): Connect, _: &mut Context<Self>) {
-        self.links = Some(links);
-    }
-}
-
 impl Lease {
-    /// An actor that is not connected.
-    pub(crate) fn new(timer: LeaseTimer, clock: Clock) -> Self {
+    pub(crate) fn new(timer: LeaseTimer, clock: Clock, links: Links) -> Self {
         Self {
             ticker: Ticker::default(),
             timer,
             clock,
             waiting: Waiting::default(),
-            links: None,
-            handover: None,
+            links,
             term: Term::default(),
             proposed: HashMap::new(),
         }
@@ -66,9 +59,7 @@ impl Lease {
 
     /// Proposes what the timer wants.
     fn propose(&mut self) {
-        let Some(Links { proposer }) = &self.links else {
-            return;
-        };
+        let proposer = &self.links.proposer;
         for proposal in self.timer.proposals() {
             let request = proposal.request();
             let refused = match proposal {
@@ -116,6 +107,15 @@ impl Lease {
         }
     }
 
+    fn pass_times(&mut self, role: &RoleChanged) {
+        let handed_over = |term| self.links.raft.succession.handed_over(term);
+        let now_ms = self.clock.now_ms();
+        if let Some(times) = self.timer.pass_times(role, handed_over, now_ms) {
+            // Without the times, the leases keep their full time.
+            let _full = self.links.send_times.tell(times);
+        }
+    }
+
     fn keep_alive(&mut self, KeepAlive { id, at_ms, reply }: KeepAlive) {
         let renewal = self.timer.renew(id, at_ms);
         if let Renewal::Renewed(_) | Renewal::AwaitsCheckpoint = renewal {
@@ -130,11 +130,29 @@ impl Lease {
     }
 }
 
+impl Ticking for Lease {
+    fn ticker(&mut self) -> &mut Ticker {
+        &mut self.ticker
+    }
+
+    fn tick(&mut self, now_ms: u64, _: &mut Context<Self>) {
+        self.timer.tick(now_ms);
+        self.collect_refusals();
+        self.waiting.forget_abandoned();
+        self.propose();
+    }
+
+    fn next_tick_ms(&self) -> Option<u64> {
+        match self.proposed.is_empty() && self.waiting.is_empty() {
+            true => self.timer.next_tick_ms(),
+            false => Some(0),
+        }
+    }
+}
+
 receive! { ticking Lease:
     LeasesChanged => |lease, changed, context| {
-        if let Some(links) = &lease.handover {
-            lease.timer.note_commit(links.raft.committed());
-        }
+        lease.timer.note_commit(lease.links.raft.committed());
         changed.changes.into_iter().for_each(|change| lease.change(change, changed.at_ms));
         lease.propose();
     };

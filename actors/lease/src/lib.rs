@@ -26,9 +26,7 @@ mod start;
 pub mod timer;
 mod waiting;
 
+pub use actor::{Lease, Links};
 pub use proposal::Proposal;
-pub use start::{Links, Ports, Started, start};
+pub use start::{Ports, mailbox, start};
 pub use timer::LeaseConfig;
-
-// Paths of release 0f808c7.
-pub use rusd_messages::{Renewer, Renewing};

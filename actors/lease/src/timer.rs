@@ -62,6 +62,8 @@ pub struct LeaseConfig {
     pub request_timeout_ms: u64,
     /// How often the remaining time of a long lease is replicated; None without the gate `LeaseCheckpoint`.
     pub checkpoint_interval_ms: Option<u64>,
+    /// The gate `LeaseHandover`: whether a leader that hands over passes on the remaining times.
+    pub passes_times: bool,
 }
 
 /// What became of a renewal.

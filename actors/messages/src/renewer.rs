@@ -3,7 +3,6 @@
 use crate::lease::KeepAlive;
 use crate::live_leases::InPlace;
 use crate::metrics::counter;
-use crate::raft::UrgentReadIndex;
 use crate::{LeaseId, LiveLeases, Pending, Port, Refused, Reply};
 use prometheus::IntCounter;
 use rusd_proto::EtcdError;
@@ -36,7 +35,6 @@ pub struct Renewer {
     live: Arc<LiveLeases>,
     keep_alive: Port<KeepAlive>,
     at_timer: Arc<Semaphore>,
-    confirmations: Option<Port<UrgentReadIndex>>,
 }
 
 impl Renewer {
@@ -46,19 +44,7 @@ impl Renewer {
             live,
             keep_alive,
             at_timer: Arc::new(Semaphore::new(AT_TIMER_MAX)),
-            confirmations: None,
         }
-    }
-
-    /// Sets the port of Raft at which callers confirm that this member leads.
-    pub fn with_confirmations(mut self, port: Port<UrgentReadIndex>) -> Self {
-        self.confirmations = Some(port);
-        self
-    }
-
-    /// That port. Without it, callers use the one for reads.
-    pub fn confirmations(&self) -> Option<&Port<UrgentReadIndex>> {
-        self.confirmations.as_ref()
     }
 
     /// Renews a lease as of `at_ms`, when its owner asked. Refused if the lease timer has to be asked, and its queue is

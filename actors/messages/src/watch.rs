@@ -10,8 +10,8 @@
 //!   knows of it when a stream opens.
 //! * [`Seen`], which a handler writes into each create request and the hub reads: the hub may be some messages behind
 //!   the read view, and a new watch must start after what its client has read.
-//! * [`WakeThrough`], which the gRPC side sends once: streams that get events together are woken on their own runtime
-//!   by one message ([`WakeStreams`]) instead of one by one from the hub's thread.
+//! * [`WakeStreams`]: streams that get events together are woken on their own runtime by one message, instead of one
+//!   by one from the hub's thread.
 
 mod events;
 pub mod pieces;
@@ -190,14 +190,6 @@ pub struct SinkReady {
 pub struct WakeStreams {
     /// One for each stream that sleeps.
     pub wakers: Vec<Waker>,
-}
-
-/// Where the streams run. Told once; until then the hub wakes every stream from its own thread, which costs more, and
-/// their frames are then written one by one.
-#[derive(Debug)]
-pub struct WakeThrough {
-    /// Wakes them on their own runtime.
-    pub port: crate::Port<WakeStreams>,
 }
 
 /// The stream is gone, and its watches with it.

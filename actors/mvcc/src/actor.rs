@@ -1,139 +1,84 @@
 //! The shell: hands messages to the core and performs its effects, and keeps the time that this takes.
 #![allow(clippy::disallowed_methods)]
 
-mod ticking;
-
-use crate::connection::{Connect, expect_open};
 use crate::core::{Core, Effect};
-use crate::engine::{EngineReplaced, Install, StateSwitched, Work};
+use crate::engine::{EngineReplaced, EngineWriter, Install, StateSwitched, Work};
+use crate::links::{Links, Publications};
 use crate::metrics;
+use crate::readers::compaction_hash::CompactionHasher;
 use crate::slow_applies::SlowApplies;
-use crate::start::MvccConfig;
-use actix::{Actor, ActorContext, Context, Handler};
-use arc_swap::ArcSwap;
+use actix::{Actor, ActorContext, Context};
 use bytes::Bytes;
+use rusd_messages::lease::LeasesChanged;
 use rusd_messages::mvcc::{
     Apply, CheckLeases, CommittedEntry, CompactStep, Defragment, DigestAt, EngineWrote, LeaseKeys,
     PinState,
 };
 use rusd_messages::raft::EnginePersisted;
-use rusd_messages::ticker::Ticker;
-use rusd_messages::{Index, Moment, Published, Reply, Stop, fatal, receive};
-use rusd_proto::RequestKind;
+use rusd_messages::ticker::{Ticker, Ticking};
+use rusd_messages::watch::Event;
+use rusd_messages::{Index, Moment, Port, Refused, Stop, receive};
+use rusd_proto::{EtcdError, RequestKind};
 use rusd_state::Applied;
 use rusd_state::lease::Leases;
 use rusd_state::snapshot::Pin;
-use rusd_storage::Views;
-use std::collections::VecDeque;
-use std::sync::Arc;
-use std::time::Instant;
+use rusd_storage::engine::missed_recently;
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// The actor. See the module.
-pub(crate) struct Mvcc {
-    ticker: Ticker,
-    config: MvccConfig,
-    views: Views,
-    applied: watch::Sender<Index>,
-    published: Arc<ArcSwap<Published>>,
-    ticked: Arc<Moment>,
-    connected: Option<Connect>,
-    /// The engine's threads run before this actor is connected: the last that they have reported until then.
-    persisted_early: Option<EnginePersisted>,
-    /// Entries that wait until the engine has caught up. Raft's credits bound them.
-    unapplied: VecDeque<CommittedEntry>,
+/// The actor.
+pub struct Mvcc {
+    pub(crate) ticker: Ticker,
+    pub(crate) core: Core,
+    pub(crate) links: Links,
+    pub(crate) publications: Publications,
+    pub(crate) applied: watch::Sender<Index>,
+    pub(crate) writer: EngineWriter,
+    pub(crate) hasher: CompactionHasher,
+    /// Its own port, for the end of an install.
+    pub(crate) switched: Port<StateSwitched>,
+    pub(crate) warning_apply: Duration,
     /// Empty between two messages; kept for its memory.
-    effects: Vec<Effect>,
+    pub(crate) effects: Vec<Effect>,
 }
 
 impl Actor for Mvcc {
     type Context = Context<Self>;
-}
 
-impl Handler<Connect> for Mvcc {
-    type Result = ();
-
-    fn handle(&mut self, connect: Connect, _: &mut Context<Self>) {
-        self.connected = Some(connect);
+    /// Tells everybody what was found on disk.
+    fn started(&mut self, _: &mut Context<Self>) {
         self.drive(Core::restored);
-        self.measure_index(0);
-        if let Some(persisted) = self.persisted_early.take() {
-            self.persisted(persisted);
-        }
+        self.measure_index();
     }
 }
 
 impl Mvcc {
-    pub(crate) fn new(
-        config: MvccConfig,
-        views: Views,
-        applied: watch::Sender<Index>,
-        published: Arc<ArcSwap<Published>>,
-        ticked: Arc<Moment>,
-    ) -> Self {
-        Self {
-            ticker: Ticker::default(),
-            config,
-            views,
-            applied,
-            published,
-            ticked,
-            connected: None,
-            persisted_early: None,
-            unapplied: VecDeque::new(),
-            effects: Vec::new(),
-        }
-    }
-
-    fn connected(&mut self) -> &mut Connect {
-        match &mut self.connected {
-            Some(connected) => connected,
-            None => fatal(
-                "starting",
-                &"the state machine got a message before it was connected",
-            ),
-        }
-    }
-
-    fn persisted(&mut self, persisted: EnginePersisted) {
-        match &self.connected {
-            Some(connected) => expect_open(connected.links.engine_persisted.deliver(persisted)),
-            None => self.persisted_early = Some(persisted),
-        }
-    }
-
     /// Gives the core an input and performs what follows from it.
-    fn drive(&mut self, input: impl FnOnce(&mut Core, &mut Vec<Effect>)) {
+    fn drive<T>(&mut self, input: impl FnOnce(&mut Core, &mut Vec<Effect>) -> T) -> T {
         let mut effects = std::mem::take(&mut self.effects);
-        input(&mut self.connected().core, &mut effects);
-        self.connected().report_backlog();
+        let result = input(&mut self.core, &mut effects);
+        // The write scheduler and the disk monitor read how far the engine is behind.
+        let load = &self.links.raft.apply_load;
+        load.set_engine_behind(self.core.is_engine_behind());
+        load.set_unwritten_bytes(self.core.machine().unwritten_bytes());
         for effect in effects.drain(..) {
             self.perform(effect);
         }
         self.effects = effects;
+        result
     }
 
-    fn perform(&mut self, effect: Effect) {
-        if let Effect::Published { through } = effect {
-            metrics::publish(&self.views.peek());
-            let auth = self.connected().core.machine().auth();
-            metrics::AUTH_REVISION.set(auth.revision().cast_signed());
-            self.applied.send_replace(through);
-            return;
+    /// Counts a group of entries, and reads ahead for it if the reads for the group before have waited for the disk.
+    fn before_apply(&self, entries: &[CommittedEntry]) {
+        let bytes = entries.iter().map(|entry| entry.data.len()).sum();
+        self.links.raft.apply_load.add(entries.len(), bytes);
+        if entries.len() > 1 && missed_recently() {
+            self.core.prefetch(entries);
         }
-        if let Effect::Members(changed) = &effect {
-            self.published.store(changed.published.clone());
-        }
-        self.connected().tell(effect);
     }
 
-    fn apply(&mut self) {
-        if self.unapplied.is_empty() || self.connected().core.is_engine_full() {
-            return;
-        }
-        let mut entries = std::mem::take(&mut self.unapplied);
-        let count = entries.len();
-        let slow = SlowApplies::over(self.config.warning_apply);
+    fn apply(&mut self, entries: Vec<CommittedEntry>) {
+        let slow = SlowApplies::over(self.warning_apply);
         let started = Instant::now();
         let mut entry_started = started;
         // One look at the clock for each entry: where one ends, the next begins.
@@ -146,54 +91,159 @@ impl Mvcc {
             }
             entry_started = ended;
         };
-        self.drive(|core, effects| {
-            core.apply_until(&mut entries, Core::is_engine_full, observe, effects)
-        });
-        let count = count - entries.len();
-        self.unapplied = entries;
-        slow.batch(started.elapsed(), count, self.applied.borrow().0);
+        let count = self.drive(|core, effects| core.apply(entries, observe, effects));
+        if count > 0 {
+            slow.batch(started.elapsed(), count, self.applied.borrow().0);
+        }
     }
 
-    fn stop(&mut self, reply: Reply<()>, context: &mut Context<Self>) {
-        self.drive(Core::stop);
-        self.connected().writer.send(Work::Close { reply });
-        context.stop();
+    fn publish(&self, through: Index) {
+        metrics::publish(&self.publications.views.peek());
+        metrics::AUTH_REVISION.set(self.core.machine().auth().revision().cast_signed());
+        self.applied.send_replace(through);
     }
 
-    fn engine_replaced(&mut self, replaced: EngineReplaced) {
-        let connected = self.connected();
-        connected.core.engine_replaced(replaced.engine);
-        connected.writer.send(Work::Retire {
-            retired: replaced.retired,
-        });
+    fn measure_index(&mut self) {
+        if let Some(index) = self.core.measure_index(&self.publications.views.peek()) {
+            metrics::publish_index(&index);
+            self.links.raft.apply_load.set_index_bytes(index.bytes);
+        }
+    }
+
+    /// Performs an effect. What a full queue refuses goes back to the core.
+    fn perform(&mut self, effect: Effect) {
+        let links = &self.links;
+        match effect {
+            Effect::Published { through } => self.publish(through),
+            Effect::AccessChanged => self.publications.access_changes.send_replace(()),
+            Effect::Applied(applied) => expect_open(links.applied.deliver(applied)),
+            Effect::Members(changed) => {
+                self.publications.published.store(changed.published.clone());
+                for port in &links.members {
+                    expect_open(port.deliver(changed.clone()));
+                }
+            }
+            Effect::Leases(changes) => {
+                let at_ms = links.clock.now_ms();
+                expect_open(links.leases.deliver(LeasesChanged { at_ms, changes }));
+            }
+            Effect::ConfApplied(change) => expect_open(links.conf_applied.deliver(change)),
+            Effect::Hash(compaction) => self.hasher.send(compaction),
+            Effect::Compacted(compacted) => expect_open(links.compacted.deliver(compacted)),
+            Effect::CompactionPending(pending) => expect_open(links.compaction.deliver(pending)),
+            Effect::Committed(committed) => {
+                let events = committed.revisions.iter().flat_map(|it| it.events.iter());
+                let bytes = events.map(Event::held_bytes).sum();
+                if let Err(Refused::Full(refused) | Refused::Closed(refused)) =
+                    links.committed.tell_with(committed, bytes)
+                    && let Some(lagged) = self.core.committed_refused(&refused)
+                {
+                    self.perform(lagged);
+                }
+            }
+            Effect::Lagged(lagged) => {
+                tracing::debug!(
+                    lagged.through,
+                    "the watch hub is lagging and will catch up from history"
+                );
+                if links.lagged.tell(lagged).is_err() {
+                    self.core.lagged_refused(lagged);
+                }
+            }
+            Effect::Revision(revision) => {
+                if links.revision.tell(revision).is_err() {
+                    self.core.revision_refused();
+                }
+            }
+            Effect::Replies(replies) => {
+                for (reply, result) in replies {
+                    reply.send(result);
+                }
+            }
+            Effect::Read(read) => {
+                // It is applied all the same: the error is the one that leaves that open.
+                if let Err(Refused::Full(read) | Refused::Closed(read)) = links.read.tell(read) {
+                    read.refuse(EtcdError::Timeout);
+                }
+            }
+            Effect::Write(write) => self.writer.send(Work::Write(write)),
+            Effect::Stepped(stepped) => expect_open(links.stepped.deliver(stepped)),
+        }
+    }
+}
+
+/// A closed port: the server is shutting down.
+fn expect_open<M>(sent: Result<(), Refused<M>>) {
+    if let Err(refused) = sent {
+        tracing::debug!(?refused, "dropped a message to a stopped actor");
+    }
+}
+
+impl Ticking for Mvcc {
+    fn ticker(&mut self) -> &mut Ticker {
+        &mut self.ticker
+    }
+
+    fn tick(&mut self, now_ms: u64, _: &mut Context<Self>) {
+        self.publications.ticked.set(Some(now_ms));
+        self.drive(|core, effects| core.tick(now_ms, effects));
+        self.measure_index();
+    }
+
+    fn next_tick_ms(&self) -> Option<u64> {
+        self.core.next_tick_ms()
+    }
+
+    /// Half of a batch interval. Each tick after a write wakes the compactor's thread.
+    fn period_ms(&self) -> u64 {
+        50
+    }
+
+    fn waited_for(&self) -> Option<&Moment> {
+        Some(&self.publications.ticked)
     }
 }
 
 receive! { ticking Mvcc:
     Apply => |actor, message, _context| {
-        actor.connected().before_apply(&message.entries);
-        actor.unapplied.extend(message.entries);
-        actor.apply();
+        actor.before_apply(&message.entries);
+        actor.apply(message.entries);
     };
     CompactStep => |actor, step, _context|
         actor.drive(|core, effects| core.compact_step(step.max_records, effects));
     EngineWrote => |actor, wrote, _context| {
         actor.drive(|core, effects| core.engine_wrote(wrote.seq, effects));
-        actor.apply();
+        actor.apply(Vec::new());
     };
-    EngineReplaced => |actor, replaced, _context| actor.engine_replaced(replaced);
-    EnginePersisted => |actor, persisted, _context| actor.persisted(persisted);
-    LeaseKeys => |actor, wanted, _context| {
-        wanted.reply.send(actor.connected().core.lease_keys(wanted.lease, wanted.from));
+    EngineReplaced => |actor, replaced, _context| {
+        actor.core.engine_replaced(replaced.engine);
+        actor.writer.send(Work::Retire { retired: replaced.retired });
     };
-    CheckLeases<Leases> => |actor, check, _context| check.answer(actor.connected().core.machine().leases());
-    DigestAt => |actor, wanted, _context| wanted.reply.send(actor.connected().core.digest_at(wanted.index));
-    Defragment => |actor, wanted, _context| actor.connected().defragment(wanted.reply);
-    PinState<Pin> => |actor, wanted, _context| actor.connected().pin(wanted.reply);
-    Install => |actor, install, _context| actor.connected().switch(install);
+    EnginePersisted => |actor, persisted, _context| expect_open(actor.links.engine_persisted.deliver(persisted));
+    LeaseKeys => |actor, wanted, _context| wanted.reply.send(actor.core.lease_keys(wanted.lease, wanted.from));
+    CheckLeases<Leases> => |actor, check, _context| check.answer(actor.core.machine().leases());
+    DigestAt => |actor, wanted, _context| wanted.reply.send(actor.core.digest_at(wanted.index));
+    Defragment => |actor, wanted, _context| {
+        // Otherwise the copy would include records that a compaction has just removed.
+        actor.drive(Core::flush);
+        actor.writer.send(Work::Defragment { reply: wanted.reply });
+    };
+    PinState<Pin> => |actor, wanted, _context| {
+        if let Some(pinning) = actor.drive(Core::pin) {
+            actor.writer.send(Work::Pin { pinning: Box::new(pinning), reply: wanted.reply });
+        }
+    };
+    Install => |actor, install, _context| {
+        actor.core.freeze();
+        actor.writer.send(Work::Install(install, actor.switched.clone()));
+    };
     StateSwitched => |actor, switched, _context| {
         actor.drive(|core, effects| core.install(*switched.machine, switched.last_read, effects));
         switched.reply.send(());
     };
-    Stop => |actor, stop, context| actor.stop(stop.reply, context);
+    Stop => |actor, stop, context| {
+        actor.drive(Core::stop);
+        actor.writer.send(Work::Close { reply: stop.reply });
+        context.stop();
+    };
 }

@@ -19,11 +19,10 @@
 #![deny(clippy::disallowed_methods)]
 
 mod actor;
-mod connection;
 pub mod core;
 pub mod engine;
 pub mod events;
-mod index_gauge;
+mod links;
 pub mod metrics;
 pub mod offline;
 pub mod readers;
@@ -31,10 +30,8 @@ mod slow_applies;
 mod start;
 pub mod turns;
 
+pub use actor::Mvcc;
 pub use core::{Core, Effect, Write};
 pub use engine::{CheckpointPolicy, EngineSetup, PersistPolicy, Progress};
-pub use start::{Links, MvccConfig, Ports, Publications, Started, start, start_with};
-
-// Paths of release 0f808c7.
-pub use engine::{self as engine_writer, checkpoint, copy as rewrite};
-pub use readers as reader;
+pub use links::{Links, Publications};
+pub use start::{MvccConfig, Ports, mailbox, start};

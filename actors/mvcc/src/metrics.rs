@@ -165,3 +165,29 @@ pub fn publish(view: &ReadView) {
     REVISION.set(view.revision().0);
     COMPACTED.set(view.compacted_revision().0);
 }
+
+static INDEX: LazyLock<[IntGauge; 3]> = LazyLock::new(|| {
+    [
+        gauge(
+            "rusd_memory_index_bytes",
+            "Estimated memory of the key index.",
+        ),
+        gauge(
+            "rusd_memory_index_budget_bytes",
+            "The part of the memory limit that is meant for the key index.",
+        ),
+        gauge(
+            "rusd_memory_index_free_keys",
+            "Further keys like the present ones that fit in the budget of the key index.",
+        ),
+    ]
+});
+
+pub(crate) fn publish_index(index: &crate::core::IndexUse) {
+    for (gauge, value) in INDEX
+        .iter()
+        .zip([index.bytes, index.budget_bytes, index.free_keys])
+    {
+        gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
+    }
+}

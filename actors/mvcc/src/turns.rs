@@ -19,7 +19,7 @@
 //! one is done.
 
 use rusd_messages::reader::{Read, ReaderId};
-use rusd_messages::{Delivery, MemoryBudget, MemoryLimit};
+use rusd_messages::{Delivery, MemoryBudget};
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 
@@ -82,19 +82,9 @@ pub struct Turns<R> {
     large_running: usize,
 }
 
-impl<R> Default for Turns<R> {
-    fn default() -> Self {
-        Self::within(MemoryLimit::NONE)
-    }
-}
-
 impl<R> Turns<R> {
-    /// Without reads, for a process with this limit.
-    pub fn within(memory: MemoryLimit) -> Self {
-        Self::budgeted(&MemoryBudget::of(memory))
-    }
-
-    pub(crate) fn budgeted(budget: &MemoryBudget) -> Self {
+    /// Without reads.
+    pub fn new(budget: &MemoryBudget) -> Self {
         Self {
             clients: VecDeque::new(),
             readers: HashMap::new(),
@@ -246,7 +236,7 @@ mod tests {
     }
 
     fn of(reads: &[&Asked]) -> Turns<Asked> {
-        let mut turns = Turns::default();
+        let mut turns = Turns::new(&MemoryBudget::AMPLE);
         for read in reads {
             turns.add((*read).clone()).unwrap();
         }
@@ -323,7 +313,7 @@ mod tests {
 
     #[test]
     fn a_connection_has_so_many_reads_and_others_have_theirs() {
-        let mut turns = Turns::default();
+        let mut turns = Turns::new(&MemoryBudget::AMPLE);
         for _ in 0..READS_PER_CONNECTION_MAX {
             turns.add(asked(1, "many")).unwrap();
         }

@@ -7,7 +7,7 @@
 use prost::Message;
 use rusd_messages::mvcc::{CommittedEntry, EntryKind};
 use rusd_messages::watch::WatchDemand;
-use rusd_messages::{Index, Term};
+use rusd_messages::{Index, MemoryBudget, Term};
 use rusd_mvcc::{Core, Effect};
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
 use rusd_state::StateMachine;
@@ -85,7 +85,9 @@ impl Member {
             core: Core::new(
                 StateMachine::open(store).unwrap(),
                 Arc::default(),
+                Arc::default(),
                 demand.clone(),
+                &MemoryBudget::AMPLE,
             ),
             now_ms: 0,
             _dir: dir,
@@ -120,7 +122,7 @@ impl Member {
                 reply: None,
             });
             let entries = entries.collect();
-            self.drive(|core, effects| core.apply(entries, |_, _| {}, effects));
+            self.drive(|core, effects| _ = core.apply(entries, |_, _| {}, effects));
         }
     }
 

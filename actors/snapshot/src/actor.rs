@@ -1,75 +1,88 @@
 //! The shell: it passes messages to the cores, and their effects to the links.
 
-mod ticking;
-
-use crate::start::Links;
 use crate::{Pins, Receiver, Sender, Timeouts};
-use actix::{Actor, ActorContext, Context, Handler};
+use actix::{Actor, ActorContext, Context};
 use rusd_messages::peers::SendSnapshot;
+use rusd_messages::raft::PeerReport;
 use rusd_messages::snapshot::{
-    AcceptImage, Attempted, CatchUp, FindPin, PageRead, Progress, Rescue,
+    AcceptImage, Attempted, CatchUp, FindPin, PageRead, Progress, Rescue, StartFetch, StartSend,
 };
-use rusd_messages::ticker::Ticker;
+use rusd_messages::ticker::{Ticker, Ticking};
 use rusd_messages::{Port, RaftStatus, Stop, receive};
 use rusd_state::snapshot::Pin;
 use std::sync::Arc;
 
-pub(crate) struct Snapshots {
+/// What the snapshot actor sends to. The number of transfers bounds these messages.
+#[derive(Clone, Debug)]
+pub struct Links {
+    /// Raft, for the result of an outgoing transfer.
+    pub report: Port<PeerReport>,
+    /// The transport, to start an outgoing transfer.
+    pub send: Port<StartSend>,
+    /// The transport, to start an incoming transfer.
+    pub fetch: Port<StartFetch>,
+}
+
+/// The actor.
+pub struct Snapshots {
     ticker: Ticker,
     sender: Sender,
     pins: Pins<Arc<Pin>>,
     receiver: Receiver,
-    links: Option<Links>,
+    links: Links,
 }
 
 impl Actor for Snapshots {
     type Context = Context<Self>;
 }
 
-pub(crate) struct Connect(pub(crate) Links);
-
-impl actix::Message for Connect {
-    type Result = ();
-}
-
-impl Handler<Connect> for Snapshots {
-    type Result = ();
-
-    fn handle(&mut self, Connect(links): Connect, _: &mut Context<Self>) {
-        self.links = Some(links);
-    }
-}
-
 impl Snapshots {
-    pub(crate) fn new(raft: Arc<RaftStatus>) -> Self {
+    pub(crate) fn new(raft: Arc<RaftStatus>, links: Links) -> Self {
         let timeouts = Timeouts::default();
         Self {
             ticker: Ticker::default(),
             sender: Sender::new(timeouts),
             pins: Pins::new(timeouts),
             receiver: Receiver::new(timeouts, raft),
-            links: None,
-        }
-    }
-
-    /// The number of transfers bounds these messages. A link is closed only when the member stops.
-    fn deliver<M: Send + 'static>(&self, link: fn(&Links) -> &Port<M>, message: M) {
-        if let Some(links) = &self.links {
-            let _stopping = link(links).deliver(message);
+            links,
         }
     }
 
     fn report(&mut self) {
         for report in self.sender.reports() {
-            self.deliver(|links| &links.report, report);
+            let _stopping = self.links.report.deliver(report);
         }
+    }
+}
+
+impl Ticking for Snapshots {
+    fn ticker(&mut self) -> &mut Ticker {
+        &mut self.ticker
+    }
+
+    fn tick(&mut self, now_ms: u64, _: &mut Context<Self>) {
+        self.pins.tick(now_ms);
+        self.receiver.tick(now_ms);
+        self.sender.tick(now_ms);
+        self.report();
+    }
+
+    fn next_tick_ms(&self) -> Option<u64> {
+        [
+            self.pins.next_tick_ms(),
+            self.receiver.next_tick_ms(),
+            self.sender.next_tick_ms(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 }
 
 receive! { ticking Snapshots:
     SendSnapshot => |actor, wanted, context| {
         let start = actor.sender.send(wanted);
-        actor.deliver(|links| &links.send, start);
+        let _stopping = actor.links.send.deliver(start);
     };
     Attempted => |actor, attempted, context| {
         if let Some(member) = actor.sender.refuser(&attempted) {
@@ -82,7 +95,7 @@ receive! { ticking Snapshots:
     PageRead<Arc<Pin>> => |actor, read, context| actor.pins.page_read(read);
     CatchUp => |actor, request, context| {
         if let Some(start) = actor.receiver.catch_up(request) {
-            actor.deliver(|links| &links.fetch, start);
+            let _stopping = actor.links.fetch.deliver(start);
         }
     };
     AcceptImage => |actor, request, context| actor.receiver.accept_image(request);

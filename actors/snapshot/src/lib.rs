@@ -21,8 +21,9 @@ mod start;
 mod timing;
 mod transfer;
 
+pub use actor::{Links, Snapshots};
 pub use pins::{Pinned, Pins};
 pub use receiver::Receiver;
 pub use sender::Sender;
-pub use start::{Links, Ports, Started, start};
+pub use start::{Ports, mailbox, start};
 pub use timing::Timeouts;

@@ -1,30 +1,17 @@
-//! How the snapshot actor is started and connected, and what it receives.
+//! How the snapshot actor is started, and what it receives.
 
-use crate::actor::{Connect, Snapshots};
-use actix::{Actor, Addr, ArbiterHandle};
+use crate::actor::{Links, Snapshots};
+use actix::ArbiterHandle;
 use rusd_messages::peers::SendSnapshot;
-use rusd_messages::raft::PeerReport;
 use rusd_messages::snapshot::{
-    AcceptImage, Attempted, CatchUp, FindPin, PageRead, Progress, Rescue, StartFetch, StartSend,
+    AcceptImage, Attempted, CatchUp, FindPin, PageRead, Progress, Rescue,
 };
-use rusd_messages::ticker::StartTicking;
-use rusd_messages::{Port, RaftStatus, Stop, Tick};
+use rusd_messages::{Mailbox, Port, RaftStatus, Stop, Tick};
 use rusd_state::snapshot::Pin;
 use std::sync::Arc;
 
 /// Each peer causes one message of a kind at a time.
 const PEERS_QUEUE: usize = 64;
-
-/// What the snapshot actor sends to.
-#[derive(Clone, Debug)]
-pub struct Links {
-    /// Raft, for the result of an outgoing transfer.
-    pub report: Port<PeerReport>,
-    /// The transport, to start an outgoing transfer.
-    pub send: Port<StartSend>,
-    /// The transport, to start an incoming transfer.
-    pub fetch: Port<StartFetch>,
-}
 
 /// What the snapshot actor receives.
 #[derive(Clone, Debug)]
@@ -51,41 +38,30 @@ pub struct Ports {
     pub stop: Port<Stop>,
 }
 
-/// A started actor that is not connected.
-#[derive(Debug)]
-pub struct Started {
-    /// Its ports.
-    pub ports: Ports,
-    address: Addr<Snapshots>,
-}
-
-impl Started {
-    /// The port that makes it tick itself.
-    pub fn ticker(&self) -> Port<StartTicking> {
-        Port::new("snapshot_ticker", 1, &self.address)
-    }
-
-    /// Connects it. Do so before sending it anything.
-    pub fn connect(self, links: Links) -> Ports {
-        self.address.do_send(Connect(links));
-        self.ports
-    }
+/// The mailbox, and its ports. They can be used before the actor starts.
+pub fn mailbox() -> (Mailbox<Snapshots>, Ports) {
+    let mailbox = Mailbox::default();
+    let ports = Ports {
+        send: mailbox.port("send_snapshot", PEERS_QUEUE),
+        attempted: mailbox.port("snapshot_attempted", PEERS_QUEUE),
+        find_pin: mailbox.port("snapshot_find_pin", PEERS_QUEUE),
+        page_read: mailbox.port("snapshot_page_read", PEERS_QUEUE),
+        catch_up: mailbox.port("snapshot_catch_up", PEERS_QUEUE),
+        accept_image: mailbox.port("snapshot_accept_image", PEERS_QUEUE),
+        rescue: mailbox.port("snapshot_rescue", 1),
+        progress: mailbox.port("snapshot_progress", 1),
+        tick: mailbox.port("snapshot_tick", 1),
+        stop: mailbox.port("snapshot_stop", 1),
+    };
+    (mailbox, ports)
 }
 
 /// Starts the actor on an arbiter, which it may share.
-pub fn start(arbiter: &ArbiterHandle, raft: Arc<RaftStatus>) -> Started {
-    let address = Snapshots::start_in_arbiter(arbiter, move |_| Snapshots::new(raft));
-    let ports = Ports {
-        send: Port::new("send_snapshot", PEERS_QUEUE, &address),
-        attempted: Port::new("snapshot_attempted", PEERS_QUEUE, &address),
-        find_pin: Port::new("snapshot_find_pin", PEERS_QUEUE, &address),
-        page_read: Port::new("snapshot_page_read", PEERS_QUEUE, &address),
-        catch_up: Port::new("snapshot_catch_up", PEERS_QUEUE, &address),
-        accept_image: Port::new("snapshot_accept_image", PEERS_QUEUE, &address),
-        rescue: Port::new("snapshot_rescue", 1, &address),
-        progress: Port::new("snapshot_progress", 1, &address),
-        tick: Port::new("snapshot_tick", 1, &address),
-        stop: Port::new("snapshot_stop", 1, &address),
-    };
-    Started { ports, address }
+pub fn start(
+    mailbox: Mailbox<Snapshots>,
+    arbiter: &ArbiterHandle,
+    raft: Arc<RaftStatus>,
+    links: Links,
+) {
+    mailbox.start(arbiter, Snapshots::new(raft, links));
 }

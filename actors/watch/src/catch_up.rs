@@ -304,7 +304,11 @@ impl Hub {
                 from_revision: self.watchers[key].next_revision,
                 through_revision: self.revision,
                 // A stream holds what it was sent of a page until its client reads it.
-                max_bytes: part_of_one(self.config.page_bytes, self.streams.len()),
+                max_bytes: part_of_one(
+                    self.config.unread_bytes,
+                    self.config.page_bytes,
+                    self.streams.len(),
+                ),
                 with_previous: self.previous_wanted() > 0,
             };
             self.next_token += 1;

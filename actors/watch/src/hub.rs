@@ -45,6 +45,8 @@ pub struct HubConfig {
     pub ring_revisions: usize,
     /// [`limits::WATCHES_BYTES`].
     pub watches_bytes: usize,
+    /// What the responses that clients have not read may take in all.
+    pub unread_bytes: usize,
 }
 
 impl HubConfig {
@@ -60,6 +62,7 @@ impl HubConfig {
             ring_bytes: limits::RING_BYTES,
             ring_revisions: limits::RING_REVISIONS,
             watches_bytes: limits::WATCHES_BYTES,
+            unread_bytes: rusd_messages::MemoryBudget::AMPLE.clients.unread_events,
         }
     }
 }

@@ -55,5 +55,6 @@ mod start;
 mod stream;
 mod watcher;
 
+pub use actor::{Links, Watch};
 pub use hub::{Counts, HistoryRequest, Hub, HubConfig};
-pub use start::{Links, Ports, Started, WatchConfig, start};
+pub use start::{Ports, WatchConfig, mailbox, start};

@@ -73,7 +73,7 @@ impl Running {
             return running;
         }
         let _memory = watches.reserve(FEED_BYTES + topic.key.len() + topic.range_end.len())?;
-        let mut subscribers = Subscribers::new();
+        let mut subscribers = Subscribers::new(watches.budget);
         subscribers.upstream = upstream.as_ref().map_or(0, |it| it.number);
         let feed = Arc::new(Feed {
             watches: watches.clone(),
@@ -127,6 +127,7 @@ impl Subscription {
         let _memory = watches.reserve(SUBSCRIPTION_BYTES + key_bytes)?;
         let id = StreamId(watches.next_subscription.fetch_add(1, Ordering::Relaxed));
         let bytes = part_of_one(
+            watches.budget.clients.unread_events,
             limits::SINK.bytes,
             watches.subscriptions.load(Ordering::Relaxed),
         );

@@ -8,7 +8,7 @@ use super::{Access, access, history};
 use crate::cluster::{Caller, RETRY_PAUSE, is_of_learner};
 use crate::{metrics, wire};
 use futures_util::{FutureExt, StreamExt, stream};
-use rusd_messages::{MemoryLimit, Seldom};
+use rusd_messages::Seldom;
 use rusd_proto::EtcdError;
 use rusd_watch::limits;
 use std::collections::HashSet;
@@ -216,7 +216,7 @@ impl Feed {
         metrics::EVENTS_COALESCED.inc_by((events * watchers.saturating_sub(1)) as u64);
         let feeds = self.watches.feeds.lock().len().max(1);
         let ring_bytes =
-            limits::RING_BYTES.min(MemoryLimit::of_process().scale_usize(RINGS_BYTES) / feeds);
+            limits::RING_BYTES.min(self.watches.budget.limit.scale_usize(RINGS_BYTES) / feeds);
         self.update(|it| {
             it.header = Some(upstream.header);
             it.hub.limit_ring(ring_bytes);

@@ -34,7 +34,7 @@ use bytes::Bytes;
 use feed::Running;
 use futures_util::stream::{BoxStream, StreamExt, try_unfold};
 use parking_lot::Mutex;
-use rusd_messages::MemoryLimit;
+use rusd_messages::MemoryBudget;
 use rusd_proto::etcdserverpb::WatchCreateRequest;
 use rusd_proto::etcdserverpb::watch_create_request::FilterType;
 use session::Session;
@@ -99,6 +99,7 @@ pub struct Watches {
     /// When a feed last found no leader.
     leaderless_at: Mutex<Option<Instant>>,
     fragment_bytes: usize,
+    budget: &'static MemoryBudget,
     feeds: Mutex<HashMap<Topic, Weak<Running>>>,
     subscriptions: AtomicUsize,
     next_subscription: AtomicU64,
@@ -113,8 +114,11 @@ impl Watches {
         cluster: Arc<Cluster>,
         namespace: Option<Namespace>,
         request_bytes_max: usize,
+        budget: &'static MemoryBudget,
     ) -> Self {
-        let memory = MemoryLimit::of_process().scale_usize(2 * rusd_watch::limits::WATCHES_BYTES);
+        let memory = budget
+            .limit
+            .scale_usize(2 * rusd_watch::limits::WATCHES_BYTES);
         Self {
             streams: Mutex::default(),
             reconnects: Semaphore::new(RECOVERIES_MAX),
@@ -123,6 +127,7 @@ impl Watches {
             cluster,
             namespace,
             fragment_bytes: request_bytes_max + FRAGMENT_MARGIN_BYTES,
+            budget,
             feeds: Mutex::default(),
             subscriptions: AtomicUsize::new(0),
             next_subscription: AtomicU64::new(0),

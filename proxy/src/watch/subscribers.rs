@@ -1,6 +1,7 @@
 //! The core of a feed: a watch hub, and the streams that subscribe to it.
 
 use crate::cluster::Caller;
+use rusd_messages::MemoryBudget;
 use rusd_messages::watch::{Sink, StreamId};
 use rusd_proto::etcdserverpb::ResponseHeader;
 use rusd_watch::{Hub, HubConfig};
@@ -24,6 +25,7 @@ pub fn has_reached(member: ResponseHeader, position: Option<ResponseHeader>) -> 
 
 pub struct Subscribers {
     pub hub: Hub,
+    budget: &'static MemoryBudget,
     /// The cluster, member and term of the watch on the cluster. None while the hub has no revisions.
     pub header: Option<ResponseHeader>,
     /// The number of the watch on the cluster. A new subscriber needs a check that began after it was created.
@@ -36,13 +38,15 @@ pub struct Subscribers {
 }
 
 impl Subscribers {
-    pub fn new() -> Self {
+    pub fn new(budget: &'static MemoryBudget) -> Self {
         Self {
             hub: Hub::new(HubConfig {
                 apart_revisions: 0,
                 watches_bytes: usize::MAX,
+                unread_bytes: budget.clients.unread_events,
                 ..HubConfig::new(NEVER_MS, 0)
             }),
+            budget,
             header: None,
             upstream: 0,
             callers: HashMap::new(),
@@ -80,7 +84,7 @@ impl Subscribers {
     /// Ends all streams and forgets all revisions.
     pub fn reset(&mut self, error: &Status) {
         self.evict(error, |_, _, _| true);
-        (self.hub, self.header) = (Self::new().hub, None);
+        (self.hub, self.header) = (Self::new(self.budget).hub, None);
     }
 
     pub fn callers(&self) -> HashSet<Caller> {

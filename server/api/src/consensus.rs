@@ -4,7 +4,7 @@ use super::context::{Limits, ask};
 use super::stalls::Stalls;
 use rusd_messages::peers::AskLeader;
 use rusd_messages::raft::ReadIndex;
-use rusd_messages::{Clock, ClusterId, Index, MemberId, Port, Proposer, RaftStatus, Renewer};
+use rusd_messages::{Clock, ClusterId, Index, MemberId, Port, Proposer, RaftStatus};
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::{Code, EtcdError};
 use rusd_storage::{ReadAt, Views};
@@ -24,7 +24,7 @@ handles! {
         proposer: &'a Proposer = &context.proposer,
         ask_leader: &'a Port<AskLeader> = &context.ports.ask_leader,
         read_index: &'a Port<ReadIndex> = &context.ports.read_index,
-        renewer: &'a Renewer = &context.renewer,
+        urgent_read_index: &'a Port<rusd_messages::raft::UrgentReadIndex> = &context.ports.urgent_read_index,
         stalls: &'a Stalls = &context.stalls,
     }
 }
@@ -72,10 +72,8 @@ impl Consensus<'_> {
     /// The same, even while this member relays its clients' calls. Only the leader can renew a lease.
     /// It waits for no round that began earlier, so it takes one round trip.
     pub(super) async fn linearize_as_leader(self) -> Result<(), EtcdError> {
-        match self.renewer().confirmations() {
-            Some(port) => self.read_barrier::<false, _>(port).await,
-            None => self.read_barrier::<false, _>(self.read_index()).await,
-        }
+        self.read_barrier::<false, _>(self.urgent_read_index())
+            .await
     }
 
     async fn read_barrier<const MUST_SERVE: bool, M: From<ReadIndex> + Send + 'static>(

@@ -18,11 +18,11 @@ use rusd_messages::peers::AskLeader;
 use rusd_messages::raft::{IsInSync, ProposeChange, ReadIndex, TransferLeader};
 use rusd_messages::reader::Read;
 use rusd_messages::watch::{
-    CloseStream, FromStream, OpenStream, SinkLimits, SinkReady, WakeThrough,
+    CloseStream, FromStream, OpenStream, SinkLimits, SinkReady, WakeStreams,
 };
 use rusd_messages::{
-    Clock, ClusterId, Index, LeaseId, MemberId, Pending, Port, Proposer, Published, RaftStatus,
-    Refused, Renewer, Reply, fatal,
+    Clock, ClusterId, Delivery, Index, LeaseId, MemberId, MemoryBudget, Pending, Port, Proposer,
+    Published, RaftStatus, Refused, Renewer, Reply, fatal,
 };
 use rusd_proto::EtcdError;
 use rusd_proto::conf_change::Change;
@@ -76,6 +76,8 @@ pub struct Tunable {
 pub struct Ports {
     /// Raft: confirmation of leadership.
     pub read_index: Port<ReadIndex>,
+    /// The same, for a leader that renews a lease. It waits for no earlier round.
+    pub urgent_read_index: Port<rusd_messages::raft::UrgentReadIndex>,
     /// Raft: changes of the membership.
     pub propose_change: Port<ProposeChange>,
     /// Raft: whether a learner may get a vote.
@@ -115,8 +117,8 @@ pub struct WatchPorts {
     pub sink_ready: Port<SinkReady>,
     /// Ended streams.
     pub close: Port<CloseStream>,
-    /// Where several streams are woken together.
-    pub wake_through: Port<WakeThrough>,
+    /// The streams that the hub wants woken. The first stream takes it to its runtime.
+    pub wakes: Arc<std::sync::Mutex<Option<flume::Receiver<Delivery<WakeStreams>>>>>,
     /// The bounds of a stream's queue.
     pub sink_limits: SinkLimits,
 }
@@ -171,6 +173,8 @@ pub struct Context {
     pub stalls: Stalls,
     /// The clock that ticks are made from.
     pub clock: Clock,
+    /// The bounds of pools and queues.
+    pub budget: &'static MemoryBudget,
     /// The actors.
     pub ports: Ports,
 }

@@ -123,7 +123,7 @@ pub struct Api {
 impl Api {
     /// Over what requests share.
     pub fn new(context: Context) -> Self {
-        let memory = rusd_messages::MemoryBudget::of_process();
+        let memory = context.budget;
         Self {
             write_gate: fairness::Gate::new(context.raft.clone(), context.applied.clone(), memory),
             context: Arc::new(context),

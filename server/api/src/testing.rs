@@ -11,9 +11,7 @@ use rusd_messages::members::RaiseAlarm;
 use rusd_messages::mvcc::{CheckLeases, Defragment};
 use rusd_messages::raft::{Propose, ReadIndex};
 use rusd_messages::reader::Read;
-use rusd_messages::watch::{
-    CloseStream, FromStream, OpenStream, SinkLimits, SinkReady, WakeThrough,
-};
+use rusd_messages::watch::{CloseStream, FromStream, OpenStream, SinkLimits, SinkReady};
 use rusd_messages::{
     Clock, ClusterId, Index, LiveLeases, MemberId, Port, Probe, Proposer, RaftStatus, Renewer, Term,
 };
@@ -35,6 +33,7 @@ pub struct World {
     pub raft: Arc<RaftStatus>,
     pub propose: Probe<Propose>,
     pub read_index: Probe<ReadIndex>,
+    pub urgent_read_index: Probe<rusd_messages::raft::UrgentReadIndex>,
     pub raise_alarm: Probe<RaiseAlarm>,
     pub live_leases: Arc<LiveLeases>,
     pub keep_alive: Probe<KeepAlive>,
@@ -53,12 +52,7 @@ pub struct World {
 }
 
 /// Ports that no test looks at, kept open.
-type Others = (
-    Probe<TimeToLive>,
-    Probe<ListLeases>,
-    Probe<SinkReady>,
-    Probe<WakeThrough>,
-);
+type Others = (Probe<TimeToLive>, Probe<ListLeases>, Probe<SinkReady>);
 
 fn port<M: Send + 'static>() -> (Port<M>, Probe<M>) {
     Port::probe(16)
@@ -74,6 +68,7 @@ impl World {
     pub fn with_quota(quota_bytes: Option<u64>) -> Self {
         let (propose_port, propose) = port();
         let (read_index_port, read_index) = port();
+        let (urgent_port, urgent_read_index) = port();
         let (raise_alarm_port, raise_alarm) = port();
         let (keep_alive_port, keep_alive) = port();
         let (open_port, open) = port();
@@ -92,7 +87,6 @@ impl World {
         let (time_to_live, time_to_live_probe) = port();
         let (list_leases, list_leases_probe) = port();
         let (sink_ready, sink_ready_probe) = port();
-        let (wake_through, wake_through_probe) = port();
         let say_serving = Arc::new(watch::Sender::new(true));
         let serving = say_serving.subscribe();
         let live_leases = Arc::<LiveLeases>::default();
@@ -132,8 +126,13 @@ impl World {
             connections: Arc::default(),
             strict_reconfig_check: true,
             learners_max: 1,
-            guard: Guard::new(credentials, machine.auth_views(), Arc::default())
-                .with_state_machine(check_port, watch::Sender::default()),
+            guard: Guard::new(
+                credentials,
+                machine.auth_views(),
+                Arc::default(),
+                check_port,
+                watch::Sender::default(),
+            ),
             renewer: Renewer::new(live_leases.clone(), keep_alive_port),
             raft: raft.clone(),
             views: machine.views(),
@@ -143,8 +142,10 @@ impl World {
             stop_serving_on_defragment: true,
             stalls: Stalls::watch(clock, raft.clone(), Arc::default()),
             clock,
+            budget: &rusd_messages::MemoryBudget::AMPLE,
             ports: Ports {
                 read_index: read_index_port,
+                urgent_read_index: urgent_port,
                 propose_change: port().0,
                 is_in_sync: port().0,
                 ask_leader: port().0,
@@ -162,7 +163,7 @@ impl World {
                     request: request_port,
                     sink_ready,
                     close: close_port,
-                    wake_through,
+                    wakes: Default::default(),
                     sink_limits: SinkLimits {
                         responses: 8,
                         bytes: 1000,
@@ -176,6 +177,7 @@ impl World {
             raft,
             propose,
             read_index,
+            urgent_read_index,
             raise_alarm,
             live_leases,
             keep_alive,
@@ -188,12 +190,7 @@ impl World {
             check_leases,
             machine,
             serving,
-            _others: (
-                time_to_live_probe,
-                list_leases_probe,
-                sink_ready_probe,
-                wake_through_probe,
-            ),
+            _others: (time_to_live_probe, list_leases_probe, sink_ready_probe),
         }
     }
 }

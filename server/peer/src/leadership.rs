@@ -74,12 +74,10 @@ pub(super) fn receive(peers: &Peers, peer: MemberId, body: Bytes) -> Answer {
             applied: Index(body.applied),
         },
     };
-    if let Some(port) = peers.notices() {
-        let _full = port.tell(Notice {
-            peer,
-            term: Term(body.term),
-            kind,
-        });
-    }
+    let _full = peers.notices.tell(Notice {
+        peer,
+        term: Term(body.term),
+        kind,
+    });
     Ok(empty(StatusCode::NO_CONTENT))
 }

@@ -24,6 +24,7 @@ const BAD_TIMES: Refusal = refusal(StatusCode::BAD_REQUEST, "error unmarshalling
 #[derive(Clone, Debug)]
 pub struct LeaseTimesLink {
     incoming: Port<LeaseTimes>,
+    is_enabled: bool,
     outgoing: flume::Receiver<Delivery<LeaseTimes>>,
     /// To be used after the lease timer has stopped.
     pub stop: Port<Stop>,
@@ -31,16 +32,19 @@ pub struct LeaseTimesLink {
 }
 
 impl LeaseTimesLink {
-    /// `connect` takes the port for the times to send, and returns the port for those that arrive.
-    pub fn new(connect: impl FnOnce(Port<LeaseTimes>) -> Port<LeaseTimes>) -> Self {
+    /// The times that arrive go to `incoming`, if the feature gate `LeaseHandover` is enabled. Also returns
+    /// the port for the times to send. Only the lease timer may keep it: its end tells that no more times follow.
+    pub fn new(incoming: Port<LeaseTimes>, is_enabled: bool) -> (Self, Port<LeaseTimes>) {
         let (send, outgoing) = Port::to_thread("send_lease_times", 1);
         let (stop, stops) = Port::to_thread("stop_lease_times", 1);
-        Self {
-            incoming: connect(send),
+        let link = Self {
+            incoming,
+            is_enabled,
             outgoing,
             stop,
             stops,
-        }
+        };
+        (link, send)
     }
 
     /// Sends times until the lease timer has stopped.
@@ -99,8 +103,9 @@ pub(super) fn receive(peers: &Peers, body: Bytes) -> Answer {
     if times.ids.len() != times.remaining_ms.len() {
         return Err(BAD_TIMES);
     }
+    let link = &peers.lease_times;
     Ok(empty(
-        match peers.lease_times.as_ref().map(|it| it.incoming.tell(times)) {
+        match link.is_enabled.then(|| link.incoming.tell(times)) {
             Some(Ok(())) => StatusCode::NO_CONTENT,
             Some(Err(_)) => StatusCode::TOO_MANY_REQUESTS,
             None => StatusCode::NOT_IMPLEMENTED,

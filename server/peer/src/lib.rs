@@ -99,7 +99,7 @@ pub use lease_times::LeaseTimesLink;
 pub use listing::Listing;
 pub use modes::ModeGate;
 pub use neighbours::{Misfit, Newcomer};
-pub use peers::Peers;
+pub use peers::{PeerLinks, Peers};
 pub use policy_gate::PolicyGate;
 pub use presence::PortProber;
 pub use questions::ask_leader;

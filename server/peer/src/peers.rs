@@ -8,7 +8,6 @@ use super::modes::ModeGate;
 use super::remote::{Reading, Remote};
 use super::shared::Shared;
 use super::stream::Kind;
-use super::trust::Verdicts;
 use super::vetting::Vetting;
 use super::{events, metrics};
 use rusd_disk::note_others;
@@ -16,7 +15,7 @@ use rusd_doctor::facts::PeerFault;
 use rusd_messages::cells::outbox::{LinkReader, Outbox, PeerQueue};
 use rusd_messages::leadership::Notice;
 use rusd_messages::members::MembersChanged;
-use rusd_messages::participation::{FormerPeer, PeerVerdict};
+use rusd_messages::participation::{FormerPeer, PeerVerdict, Verdict};
 use rusd_messages::peer_keys::PublicKey;
 use rusd_messages::{Delivery, MemberId, Port, Published};
 use rusd_settings::EtcdUrl;
@@ -37,19 +36,44 @@ const LAST_WORDS: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct Peers {
     shared: Shared,
-    verdicts: Verdicts,
+    verdicts: Port<PeerVerdict>,
     vetting: Arc<Vetting>,
     /// The members that this one has forced out.
     former: Vec<FormerPeer>,
     modes: Arc<ModeGate>,
-    notices: Option<Port<Notice>>,
-    pub(super) lease_times: Option<LeaseTimesLink>,
+    pub(super) notices: Port<Notice>,
+    pub(super) lease_times: LeaseTimesLink,
     pub(super) archives: OnceLock<Arc<super::archives::Archives>>,
     pub(super) compressed: Prefixes,
-    reading: Option<Handle>,
+    reading: Handle,
     listing: Arc<Listing>,
     outbox: Arc<Outbox>,
     peers: Mutex<BTreeMap<MemberId, Peer>>,
+}
+
+/// What [`Peers`] sends to, and what it consults.
+#[derive(Debug)]
+pub struct PeerLinks {
+    /// The messages for the other members.
+    pub outbox: Arc<Outbox>,
+    /// Compares each peer's history with this member's, and carries its messages to Raft.
+    pub vetting: Vetting,
+    /// Gets what peers say about this member.
+    pub verdicts: Port<PeerVerdict>,
+    /// Gets the leadership notices of peers.
+    pub notices: Port<Notice>,
+    /// Carries the lease times of a former leader.
+    pub lease_times: LeaseTimesLink,
+    /// Refuses the peers that cannot follow the apply mode.
+    pub modes: Arc<ModeGate>,
+    /// The members that this one has forced out.
+    pub former: Vec<FormerPeer>,
+    /// A caller that the applied state lacks is dialled if this lists it.
+    pub listing: Listing,
+    /// Entries under these key prefixes are compressed, for each peer that offers to decompress them.
+    pub compressed_prefixes: Vec<String>,
+    /// Reads established streams. On Raft's runtime, a message wakes one thread and not two.
+    pub reading: Handle,
 }
 
 #[derive(Debug)]
@@ -63,76 +87,22 @@ struct Peer {
 
 impl Peers {
     /// Nobody yet.
-    pub fn new(shared: Shared, outbox: Arc<Outbox>) -> Self {
+    pub fn new(shared: Shared, links: PeerLinks) -> Self {
         Self {
             shared,
-            verdicts: Verdicts::default(),
-            vetting: Arc::default(),
-            former: Vec::new(),
-            modes: Arc::default(),
-            notices: None,
-            lease_times: None,
+            verdicts: links.verdicts,
+            vetting: Arc::new(links.vetting),
+            former: links.former,
+            modes: links.modes,
+            notices: links.notices,
+            lease_times: links.lease_times,
             archives: OnceLock::new(),
-            compressed: Prefixes::default(),
-            reading: None,
-            listing: Arc::default(),
-            outbox,
+            compressed: Prefixes(links.compressed_prefixes.into()),
+            reading: links.reading,
+            listing: Arc::new(links.listing),
+            outbox: links.outbox,
             peers: Mutex::default(),
         }
-    }
-
-    /// Reads established streams on `runtime`. On Raft's, a message wakes one thread and not two.
-    pub fn reading_on(mut self, runtime: Handle) -> Self {
-        self.reading = Some(runtime);
-        self
-    }
-
-    /// Compresses the entries under these key prefixes, for each peer that offers to decompress them.
-    pub fn compressing(mut self, prefixes: Vec<String>) -> Self {
-        self.compressed = Prefixes(prefixes.into());
-        self
-    }
-
-    /// Dials a caller that the applied state lacks, if this lists it.
-    pub fn listing(mut self, listing: Listing) -> Self {
-        self.listing = Arc::new(listing);
-        self
-    }
-
-    /// Sends what peers say about this member to the members actor.
-    pub fn reporting_to(mut self, verdicts: Port<PeerVerdict>) -> Self {
-        self.verdicts = Verdicts(Some(verdicts));
-        self
-    }
-
-    /// Takes the members that this one has forced out.
-    pub fn forced(mut self, former: Vec<FormerPeer>) -> Self {
-        self.former = former;
-        self
-    }
-
-    /// Refuses the peers that cannot follow the apply mode.
-    pub fn gated_by(mut self, modes: Arc<ModeGate>) -> Self {
-        self.modes = modes;
-        self
-    }
-
-    /// Sends the lease times of a former leader to the lease timer.
-    pub fn taking_lease_times(mut self, link: Option<LeaseTimesLink>) -> Self {
-        self.lease_times = link;
-        self
-    }
-
-    /// Sends the leadership notices of peers to the members actor.
-    pub fn notifying(mut self, notices: Port<Notice>) -> Self {
-        self.notices = Some(notices);
-        self
-    }
-
-    /// Compares each peer's history with this member's.
-    pub fn vetted_by(mut self, vetting: Vetting) -> Self {
-        self.vetting = Arc::new(vetting);
-        self
     }
 
     /// What judges the processes of these peers.
@@ -147,10 +117,6 @@ impl Peers {
         started
             .filter_map(|it| Some((it.name.clone(), self.remote(MemberId(it.id))?.fault()?)))
             .collect()
-    }
-
-    pub(super) fn notices(&self) -> Option<&Port<Notice>> {
-        self.notices.as_ref()
     }
 
     pub(super) fn modes(&self) -> &ModeGate {
@@ -169,7 +135,9 @@ impl Peers {
     /// that the peer had pinned.
     pub(super) fn forced_out_by(&self, peer: MemberId, signer: PublicKey) {
         if (self.former.iter()).any(|it| (it.id, it.key) == (peer, Some(signer))) {
-            self.verdicts.forced_out_by(peer);
+            // If the queue is full, its next poll says so again.
+            let verdict = Verdict::ForcedOut;
+            let _full = self.verdicts.tell(PeerVerdict { peer, verdict });
         }
     }
 
@@ -332,7 +300,7 @@ impl Peers {
             self.vetting.add(id, self.shared.clone(), queue.clone()),
             self.modes.clone(),
             Reading {
-                runtime: self.reading.clone().unwrap_or_else(Handle::current),
+                runtime: self.reading.clone(),
                 compressed: self.compressed.clone(),
             },
         ));

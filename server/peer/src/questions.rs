@@ -9,7 +9,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Method, StatusCode};
 use prost::Message;
 use rusd_messages::peers::{AskLeader, LeaderQuestion};
-use rusd_messages::{Delivery, LeaseId, MemberId, MemoryBudget, Reply};
+use rusd_messages::{Delivery, LeaseId, MemberId, Reply};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::lease_internal::{LeaseInternalRequest, LeaseInternalResponse};
@@ -30,9 +30,7 @@ const ABANDON_POLL: Duration = Duration::from_millis(100);
 /// Asks what comes in, until nobody asks any more. What the lease link does not take goes in a request of its own.
 pub async fn ask_leader(peers: Arc<Peers>, questions: flume::Receiver<Delivery<AskLeader>>) {
     // Further questions wait in the port. Renewals leave half of the places to the others.
-    let places = Arc::new(Semaphore::new(
-        2 * MemoryBudget::of_process().clients.renewals,
-    ));
+    let places = Arc::new(Semaphore::new(2 * peers.shared().budget.clients.renewals));
     let slots = Arc::new([RENEWALS_MAX, QUESTIONS_MAX].map(Semaphore::new));
     let mut link: Option<Link> = None;
     while let Ok(question) = questions.recv_async().await {

@@ -15,16 +15,16 @@ use super::modes::ModeGate;
 use super::policy_gate::PolicyGate;
 use super::shared::Shared;
 use super::stream::Kind;
-use super::trust::Verdicts;
 use super::vetting::Vetted;
 use super::{compression, events, metrics, redial};
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
 use rusd_doctor::facts::PeerFault;
 use rusd_messages::MemberId;
+use rusd_messages::Port;
 use rusd_messages::cells::connections::Connection;
 use rusd_messages::cells::outbox::{Link, PeerQueue};
-use rusd_messages::participation::Verdict;
+use rusd_messages::participation::{PeerVerdict, Verdict};
 use rusd_messages::raft::PeerEvent;
 use rusd_settings::EtcdUrl;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -45,7 +45,7 @@ pub struct Remote {
     pub(super) id: MemberId,
     keys: keys::Keys,
     shared: Shared,
-    verdicts: Verdicts,
+    verdicts: Port<PeerVerdict>,
     vetted: Arc<Vetted>,
     /// Why the last dial failed, if a stopped peer does not explain it.
     failure: Mutex<Option<String>>,
@@ -188,7 +188,7 @@ impl Remote {
         id: MemberId,
         urls: Vec<EtcdUrl>,
         shared: Shared,
-        verdicts: Verdicts,
+        verdicts: Port<PeerVerdict>,
         vetted: Arc<Vetted>,
         modes: Arc<ModeGate>,
         reading: Reading,
@@ -319,8 +319,10 @@ impl Remote {
             .len()
     }
 
-    async fn report(&self, verdict: Verdict) {
-        self.verdicts.report(&self.shared, self.id, verdict).await;
+    /// There is one verdict for each stream and dial. The actor refuses it only after it has stopped.
+    fn report(&self, verdict: Verdict) {
+        let peer = self.id;
+        let _stopped = self.verdicts.deliver(PeerVerdict { peer, verdict });
     }
 
     /// Dials a stream, again and again.
@@ -344,12 +346,10 @@ impl Remote {
                 Ordering::Relaxed,
             );
             match end {
-                StreamEnd::Removed(verdict) => self.report(verdict).await,
-                StreamEnd::KnowsMore => self.report(Verdict::LostData).await,
+                StreamEnd::Removed(verdict) => self.report(verdict),
+                StreamEnd::KnowsMore => self.report(Verdict::LostData),
                 // The position counts up from 0, so every URL has been tried.
-                _ if at.saturating_add(1) >= self.url_count() => {
-                    self.report(Verdict::NoObjection).await
-                }
+                _ if at.saturating_add(1) >= self.url_count() => self.report(Verdict::NoObjection),
                 _ => {}
             }
             let from = self.id.to_string();
@@ -436,12 +436,12 @@ impl Remote {
             return Err(StreamEnd::Unwelcome { version, reason });
         }
         vetted.map_err(|refusal| StreamEnd::Excluded(refusal.body))?;
-        let window = compression::agreed(response.headers())?;
+        let window = compression::agreed(response.headers(), self.shared.budget)?;
         events::reader_established(&self.shared.identity, self.id, kind);
         logged.is_established = true;
         let opened = Instant::now();
         let _open = Open::new(self, kind, response.headers());
-        self.report(Verdict::NoObjection).await;
+        self.report(Verdict::NoObjection);
         let support = PolicyGate::support(response.headers());
         let process = handshake::incarnation(response.headers()).unwrap_or_default();
         // Dropping the set ends the reader.
@@ -477,7 +477,7 @@ impl Remote {
         let url = self.url().ok_or(DialError::NoAddress)?;
         let path = format!("/raft/stream/{}/{}", kind.name(), own.member);
         let mut headers = self.vetted.request_headers();
-        compression::offer(&mut headers);
+        compression::offer(&mut headers, self.shared.budget);
         (own.credential).introduce(self.id, &self.shared.published.load(), &mut headers);
         let request = dial::compose(headers, &url, Method::GET, &path, Bytes::new())?;
         let (mut connection, mut driver) =

@@ -21,8 +21,7 @@ use http_body_util::{BodyExt, BodyStream, Limited, StreamBody};
 use prost::Message as _;
 use rusd_api::Api;
 use rusd_messages::consistency::{Collect, Subject};
-use rusd_messages::raft::Step;
-use rusd_messages::{Delivery, MemberId, Port, Seldom};
+use rusd_messages::{Delivery, MemberId, Seldom};
 use rusd_proto::raftpb::{Message, MessageType};
 use std::error::Error;
 use std::future::ready;
@@ -58,8 +57,6 @@ pub struct PeerServer {
     pub identity: Arc<Identity>,
     /// Whom it knows.
     pub peers: Arc<Peers>,
-    /// Takes the messages that arrive.
-    pub step: Port<Step>,
     /// For the bytes of messages that came by themselves and wait for Raft.
     pub room: Arc<Semaphore>,
     /// This member's state, for others.
@@ -258,7 +255,10 @@ impl PeerServer {
         let reader = self.peers.attach(from, kind).ok_or(handshake::STRANGER)?;
         events::writer_established(&self.identity, from, kind);
         let mut agreed = HeaderMap::new();
-        let compressor = self.peers.compressed.accept(headers, &mut agreed);
+        let compressor =
+            self.peers
+                .compressed
+                .accept(headers, &mut agreed, self.peers.shared().budget);
         let body = Outgoing::new(Encoder::new(kind, compressor), from, reader);
         let is_admitted = is_still_admitted(sender, headers);
         let frames = BodyStream::new(body).take_while(move |_| ready(is_admitted()));
@@ -309,7 +309,7 @@ impl PeerServer {
                 step.message.commit = 0;
             }
             // A full queue loses it, which Raft tolerates; the sender hears of it.
-            let stepped = self.peers.vetting().step(&self.step, step, from, process);
+            let stepped = self.peers.vetting().step(step, from, process);
             stepped.map_err(|_| UNPROCESSED)?;
         }
         let mut response = empty(StatusCode::NO_CONTENT);

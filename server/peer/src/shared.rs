@@ -4,11 +4,9 @@ use super::handshake::{self, Identity};
 use arc_swap::ArcSwap;
 use http::HeaderMap;
 use rusd_messages::cells::connections::Connections;
-use rusd_messages::raft::{PeerReport, Step};
-use rusd_messages::{Clock, MemberId, Port, Published};
+use rusd_messages::{Clock, MemberId, MemoryBudget, Published};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 
 /// A message may be under way by itself when the first stream stands.
 const OVERLAP_MS: u64 = 1_000;
@@ -20,16 +18,12 @@ pub struct Shared {
     pub identity: Arc<Identity>,
     /// What the applied state says of all.
     pub published: Arc<ArcSwap<Published>>,
-    /// Takes the messages that arrive.
-    pub step: Port<Step>,
-    /// Hears what did not reach a member.
-    pub report: Port<PeerReport>,
     /// With whom this member is connected, for others to read.
     pub connections: Arc<Connections>,
     /// The clock that says since when.
     pub clock: Clock,
-    /// Set once this member is known to have been removed from the cluster.
-    pub removed: Arc<watch::Sender<bool>>,
+    /// The bounds of its queues and buffers.
+    pub budget: &'static MemoryBudget,
     /// How long a connection may take to be made: a second and an election timeout.
     pub dial_timeout: Duration,
     /// How long a question may take to be answered: as long as any request.
@@ -66,37 +60,6 @@ impl Shared {
             Some((own, theirs)) if *theirs != own.to_string() => Err(handshake::OTHER_HISTORY),
             _ => Ok(()),
         }
-    }
-
-    /// Whether a member has started with less data than it has had: it may have voted for somebody else before, and
-    /// acknowledged what it does not have any more.
-    pub fn has_lost_data(&self, member: MemberId, headers: &HeaderMap) -> bool {
-        let published = self.published.load();
-        let known = published.incarnations.get(&member);
-        let now = handshake::incarnation(headers);
-        now.zip(known)
-            .is_some_and(|(now, known)| now.has_lost(*known))
-    }
-
-    /// For a program without the members actor: sets [`removed`](Self::removed) on the word of a member.
-    pub async fn is_told_of_removal(&self, by: MemberId) {
-        if self.lists(by) {
-            self.removed.send_replace(true);
-        }
-    }
-
-    /// For a program without the members actor: tells Raft that this member has lost data, on the word of a member.
-    pub fn is_told_of_loss(&self, by: MemberId) {
-        let published = self.published.load();
-        let known = published.incarnations.get(&self.identity.member);
-        if self.lists(by) && known != Some(&self.identity.incarnation) {
-            let _stopped = self.report.deliver(PeerReport::KnowsMore(by));
-        }
-    }
-
-    fn lists(&self, member: MemberId) -> bool {
-        let members = &self.published.load().members;
-        members.is_empty() || members.iter().any(|known| known.id == member.0)
     }
 
     /// Whether what a member says comes on streams that this one has dialled.

@@ -12,31 +12,6 @@ use rusd_settings::EtcdUrl;
 use std::sync::Arc;
 use tracing::warn;
 
-/// Where the verdicts of peers go.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Verdicts(pub(super) Option<Port<PeerVerdict>>);
-
-impl Verdicts {
-    /// Reports the outcome of a contact that this member made. There is one for each stream and dial.
-    pub(super) async fn report(&self, shared: &Shared, peer: MemberId, verdict: Verdict) {
-        match (&self.0, verdict) {
-            // The actor refuses it only after it has stopped.
-            (Some(port), _) => drop(port.deliver(PeerVerdict { peer, verdict })),
-            (None, Verdict::Removed | Verdict::ForcedOut) => shared.is_told_of_removal(peer).await,
-            (None, Verdict::LostData) => shared.is_told_of_loss(peer),
-            (None, Verdict::NoObjection) => {}
-        }
-    }
-
-    /// Reports that a caller says it has forced this member out. If the queue is full, its next poll says so again.
-    pub(super) fn forced_out_by(&self, peer: MemberId) {
-        let verdict = Verdict::ForcedOut;
-        if let Some(port) = &self.0 {
-            let _full = port.tell(PeerVerdict { peer, verdict });
-        }
-    }
-}
-
 /// Polls former peers as the members actor asks. It has one poll in flight for each at most.
 pub async fn poll_former_peers(
     shared: Shared,

@@ -27,11 +27,10 @@ const REPORTED_MS: u64 = 10_000;
 const DEFAULT_URL: &str = "http://localhost:2380";
 
 /// See the module.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Vetting {
     raft: Arc<RaftStatus>,
-    /// None in a program that builds [`Peers`](super::Peers) itself. Only lost data is noticed there.
-    pub(super) inputs: Option<Port<PeerInput>>,
+    pub(super) inputs: Port<PeerInput>,
     token: u64,
     /// This member's start before the present one. None if this start has forced a new cluster.
     previous: Option<Incarnation>,
@@ -50,13 +49,6 @@ pub(super) struct Vetted {
     refused: Mutex<Option<(Judgement, u64)>>,
     /// Held during a call back, so that a peer has one at a time.
     last_call_back: tokio::sync::Mutex<Option<call_back::CallBack>>,
-}
-
-fn without_message<M>(refused: Refused<M>) -> Refused<()> {
-    match refused {
-        Refused::Full(_) => Refused::Full(()),
-        Refused::Closed(_) => Refused::Closed(()),
-    }
 }
 
 fn host(headers: &HeaderMap) -> Option<&str> {
@@ -84,10 +76,11 @@ impl Vetting {
     ) -> Self {
         Self {
             raft,
-            inputs: Some(inputs),
+            inputs,
             token: position::token_digest(token),
             previous,
-            ..Self::default()
+            serves: AtomicBool::new(false),
+            has_met_etcd: AtomicBool::new(false),
         }
     }
 
@@ -170,25 +163,20 @@ impl Vetting {
     /// Gives Raft a message from a process.
     pub(super) fn step(
         &self,
-        plain: &Port<Step>,
         step: Step,
         member: MemberId,
         process: Incarnation,
     ) -> Result<(), Refused<()>> {
-        match &self.inputs {
-            Some(inputs) => inputs
-                .tell(PeerInput::Step(step, member, process))
-                .map_err(without_message),
-            None => plain.tell(step).map_err(without_message),
-        }
+        let told = self.inputs.tell(PeerInput::Step(step, member, process));
+        told.map_err(|refused| match refused {
+            Refused::Full(_) => Refused::Full(()),
+            Refused::Closed(_) => Refused::Closed(()),
+        })
     }
 
     /// For a peer that has fetched a snapshot.
     pub(super) async fn lineage(&self) -> Result<Lineage, Refusal> {
-        match &self.inputs {
-            Some(inputs) => ask(inputs, PeerInput::Lineage).await,
-            None => Ok(Lineage::default()),
-        }
+        ask(&self.inputs, PeerInput::Lineage).await
     }
 }
 
@@ -217,20 +205,12 @@ impl Vetted {
     }
 
     pub(super) fn step(&self, step: Step, process: Incarnation) -> Result<(), Refused<()>> {
-        self.own.step(&self.shared.step, step, self.id, process)
+        self.own.step(step, self.id, process)
     }
 
     /// Gives Raft an event of this peer. Events come a few times a second at most, so they may pass the port's bound.
     pub(super) fn tell(&self, event: PeerEvent) {
-        let Shared {
-            report,
-            connections,
-            ..
-        } = &self.shared;
-        match &self.own.inputs {
-            Some(inputs) => drop(inputs.deliver(PeerInput::Event(self.id, event))),
-            None => drop(report.deliver(connections.as_report(self.id, event))),
-        }
+        let _stopped = self.own.inputs.deliver(PeerInput::Event(self.id, event));
     }
 
     /// Whether a response is from a process of this peer. One without a position is taken for that.
@@ -244,12 +224,7 @@ impl Vetted {
     }
 
     async fn report(&self, contact: Contact, headers: &HeaderMap) -> Result<Judgement, Refusal> {
-        let Some(inputs) = &self.own.inputs else {
-            return Ok(match self.shared.has_lost_data(self.id, headers) {
-                true => Judgement::LostData,
-                false => Judgement::Accepted,
-            });
-        };
+        let inputs = &self.own.inputs;
         let seen = Box::new(Sighting::new(
             self.id,
             position::process(headers, self.own.token),

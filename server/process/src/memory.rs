@@ -24,8 +24,9 @@ pub fn memory_limit() -> Option<u64> {
     MemoryLimit::of_process().bytes().or_else(system_limit)
 }
 
-/// Fixes the limit from which pools, queues and caches are sized. Only the first call in a process has an effect.
-pub fn limit_memory(configured_bytes: Option<u64>) {
+/// Fixes the limit from which pools, queues and caches are sized. Only the first call in a process has an effect. The
+/// program passes the resulting budget to its parts.
+pub fn limit_memory(configured_bytes: Option<u64>) -> &'static MemoryBudget {
     if let Some(bytes) = configured_bytes.into_iter().chain(system_limit()).min() {
         MemoryLimit::of_bytes(bytes).install();
         rusd_proto::txn_parts::limit(MemoryBudget::of_process().clients.txn_parts);
@@ -36,6 +37,7 @@ pub fn limit_memory(configured_bytes: Option<u64>) {
             super::allocator::keep_no_free_pages();
         }
     }
+    MemoryBudget::of_process()
 }
 
 /// What counts against the limit. None on systems without /proc.

@@ -37,15 +37,11 @@ impl Pools {
     /// So many gRPC runtimes start with the process, and so does one shared runtime.
     pub const INITIAL_GRPC: usize = 2;
 
-    /// For the CPUs, the memory budget and the open files of this process.
-    pub fn of_process() -> Self {
+    /// For the CPUs and the open files of this process, within a memory budget.
+    pub fn for_machine(budget: &MemoryBudget) -> Self {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         let files = super::limits::open_files_limit().and_then(|it| it.try_into().ok());
-        Self::of(
-            cpus,
-            MemoryBudget::of_process(),
-            files.unwrap_or(usize::MAX),
-        )
+        Self::of(cpus, budget, files.unwrap_or(usize::MAX))
     }
 
     fn of(cpus: usize, budget: &MemoryBudget, files: usize) -> Self {

@@ -44,8 +44,8 @@ pub(super) fn archive(dir: &Path, bytes: u64) -> Result<(), ArchiveError> {
 
 /// Fails before the member would have to slow down writes. It fails from the start if a second key index like that of
 /// `live` does not fit.
-pub(super) fn memory(live: &ReadView) -> Guard {
-    let step_bytes = MemoryBudget::of_process().background.restore_step as u64;
+pub(super) fn memory(live: &ReadView, budget: &MemoryBudget) -> Guard {
+    let step_bytes = budget.background.restore_step as u64;
     let needed_bytes = step_bytes + live.index_memory().bytes;
     let fits = needed_bytes <= MemoryUse::now().spare_bytes();
     Arc::new(move || match MemoryUse::now() {

@@ -7,8 +7,8 @@ mod placement;
 mod presence;
 pub(crate) mod restore;
 
-use super::clock::{COARSE_TICK, unix_ms};
-use super::graph::Unlinked;
+use super::clock::unix_ms;
+use super::graph::Graph;
 use super::millis;
 use super::threads::Threads;
 use placement::Placement;
@@ -25,7 +25,7 @@ use rusd_messages::backup::BackUp;
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::mvcc::{Digest, DigestAt, PinState};
 use rusd_messages::raft::ReadIndex;
-use rusd_messages::{Clock, Index, Port, RaftStatus, Reply, Stop, Tick};
+use rusd_messages::{Clock, Index, MemoryBudget, Port, RaftStatus, Reply, Stop};
 use rusd_mvcc::Publications;
 use rusd_peer::{Archives, Peers};
 use rusd_raft::log::reader::LogReader;
@@ -51,8 +51,8 @@ pub(super) struct BackupParts {
 /// The backup's part of the disk, taken before the actors get the rest. None without `--backup-url`.
 pub(super) struct Prepared(Option<(BackupParts, Config, LogReader, PathBuf, Placement)>);
 
-/// The running actor, the period of its ticks, and its port for orders. None without `--backup-url`.
-pub(super) struct Running(Option<(Ports, Duration, Port<BackUp>)>, Arc<Archives>);
+/// The ports of the running actor. None without `--backup-url`.
+pub(super) struct Running(Option<Ports>, Arc<Archives>);
 
 pub(super) fn prepare(parts: Option<BackupParts>, disk: &Disk, data_dir: &DataDir) -> Prepared {
     Prepared(parts.map(|parts| {
@@ -78,14 +78,13 @@ pub(super) fn prepare(parts: Option<BackupParts>, disk: &Disk, data_dir: &DataDi
 }
 
 impl Prepared {
-    /// Starts the actor. Raft is not linked yet, so it has truncated nothing that the backup needs.
-    pub fn start(self, actors: &Unlinked, threads: &Threads, clock: Clock) -> io::Result<Running> {
+    /// Starts the actor. Raft has not started yet, so it has truncated nothing that the backup needs.
+    pub fn start(self, graph: &Graph, threads: &Threads) -> io::Result<Running> {
         let Some((parts, config, log, store, placement)) = self.0 else {
             return Ok(Running(None, Arc::default()));
         };
         let rusd_settings::Backup {
             location,
-            interval,
             recipients,
             mut identities,
             verify_interval,
@@ -104,16 +103,17 @@ impl Prepared {
         let member = LiveMember {
             store,
             lineage: Mutex::new((stored, true)),
-            connections: actors.connections.clone(),
+            connections: graph.connections.clone(),
             id: config.member,
             log,
-            status: actors.status.clone(),
-            publications: actors.publications.clone(),
-            read_index: actors.raft.ports.read_index.clone(),
-            mvcc: actors.mvcc.ports.clone(),
+            status: graph.status.clone(),
+            publications: graph.publications.clone(),
+            read_index: graph.ports.raft.read_index.clone(),
+            mvcc: graph.ports.mvcc.clone(),
             learners_max: parts.learners_max,
             lease_ttl_min_s: parts.lease_ttl_min_s,
-            clock,
+            clock: graph.clock,
+            budget: graph.budget,
             placement,
             more_identities: identities,
             archives: archives.clone(),
@@ -127,14 +127,15 @@ impl Prepared {
             recipients,
             lower_priority: rusd_mvcc::readers::lower_priority,
         };
-        let (ports, orders) = rusd_backup::start_with(
+        let (mailbox, ports) = rusd_backup::mailbox();
+        rusd_backup::start(
+            mailbox.ticking(threads.ticks()),
             &threads.timers,
             settings,
             (options, identity),
             Arc::new(member),
         )?;
-        let period = interval.min(COARSE_TICK);
-        Ok(Running(Some((ports, period, orders)), archives))
+        Ok(Running(Some(ports), archives))
     }
 }
 
@@ -145,20 +146,12 @@ impl Running {
     }
 
     pub fn orders(&self) -> Option<Port<BackUp>> {
-        self.0.as_ref().map(|(.., orders)| orders.clone())
-    }
-
-    /// The actor samples the member at a fixed interval.
-    pub fn ticks(&self) -> Vec<(Duration, Port<Tick>)> {
-        let running = self.0.iter();
-        running
-            .map(|(ports, period, _)| (*period, ports.tick.clone()))
-            .collect()
+        self.0.as_ref().map(|ports| ports.orders.clone())
     }
 
     /// Makes the actor stop before the others, while the log is still open.
     pub fn with_stops(&self, stops: Vec<Port<Stop>>) -> Vec<Port<Stop>> {
-        let own = self.0.iter().map(|(ports, ..)| ports.stop.clone());
+        let own = self.0.iter().map(|ports| ports.stop.clone());
         own.chain(stops).collect()
     }
 }
@@ -177,6 +170,7 @@ struct LiveMember {
     learners_max: u32,
     lease_ttl_min_s: i64,
     clock: Clock,
+    budget: &'static MemoryBudget,
     placement: Placement,
     more_identities: Vec<PathBuf>,
     archives: Arc<Archives>,
@@ -293,7 +287,7 @@ impl Member for LiveMember {
 
     fn surroundings(&self) -> Surroundings {
         let mut around = Surroundings {
-            memory: rusd_messages::MemoryBudget::of_process().limit,
+            memory: self.budget.limit,
             last_index: self.log.last_index().map_or(0, |index| index.0),
             committed: self.status.committed().0,
             ..Surroundings::default()
@@ -338,7 +332,7 @@ impl Member for LiveMember {
     }
 
     fn memory_guard(&self) -> Guard {
-        guards::memory(&self.publications.views.load())
+        guards::memory(&self.publications.views.load(), self.budget)
     }
 
     fn check_archive_space(&self, bytes: u64) -> Result<()> {

@@ -3,6 +3,7 @@
 use super::flags::Flags;
 use super::{Failure, addresses, security};
 use crate::server::limits::connection_limit;
+use rusd_messages::MemoryBudget;
 use rusd_net::listen;
 use rusd_process::ServiceState;
 use rusd_proxy::gateway::Gateway;
@@ -14,7 +15,11 @@ use tokio::sync::{Semaphore, watch};
 /// What etcd makes of `--retry-delay=0`.
 const RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
 
-pub(super) async fn serve(flags: &Flags, mut stop: watch::Receiver<bool>) -> Result<(), Failure> {
+pub(super) async fn serve(
+    flags: &Flags,
+    budget: &MemoryBudget,
+    mut stop: watch::Receiver<bool>,
+) -> Result<(), Failure> {
     let listener = addresses::bind("listen-addr", &addresses::listen_url(flags)?).await?;
     let discovery = Security {
         trusted_ca_file: flags.path("trusted-ca-file"),
@@ -40,7 +45,7 @@ pub(super) async fn serve(flags: &Flags, mut stop: watch::Receiver<bool>) -> Res
         dial,
     ));
     // Each client takes two files.
-    let slots = Arc::new(Semaphore::new(connection_limit()?.div_ceil(2)));
+    let slots = Arc::new(Semaphore::new(connection_limit(budget)?.div_ceil(2)));
     tracing::info!(
         address = listener.describe(),
         endpoints = urls,

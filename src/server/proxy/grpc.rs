@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use http::{Request, Response, StatusCode};
 use http_body_util::Either;
 use hyper::body::Incoming;
+use rusd_messages::MemoryBudget;
 use rusd_net::Peer;
 use rusd_net::listen::gather::GatheringIo;
 use rusd_net::listen::handshakes::Handshakes;
@@ -27,15 +28,17 @@ const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
 pub(super) async fn serve(
     flags: &Flags,
+    budget: &'static MemoryBudget,
     threads: Placement,
     stop: watch::Receiver<bool>,
 ) -> Result<(), Failure> {
-    let mut settings = settings(flags)?;
+    let mut settings = settings(flags, budget)?;
     let url = addresses::listen_url(flags)?;
     let members = security::towards_members(flags)?;
     let dial_grpc = security::dial(&members, &["h2"], |io| Box::new(GatheringIo::new(io)))?;
     let dial_http = security::dial(&members, &["http/1.1"], |io| Box::new(io))?;
-    let (acceptor, clients_max) = (security::towards_clients(flags, &url)?, connection_limit()?);
+    let acceptor = security::towards_clients(flags, &url)?;
+    let clients_max = connection_limit(budget)?;
     let tls = || {
         acceptor
             .clone()
@@ -51,11 +54,8 @@ pub(super) async fn serve(
         let tls = url.scheme().is_tls().then(needed).transpose()?;
         probes = Some((addresses::bind("metrics-addr", &url).await?, tls));
     }
-    settings.endpoints = addresses::endpoints(flags, &members, &listener)
-        .await?
-        .into_iter()
-        .map(|it| it.url)
-        .collect();
+    let endpoints = addresses::endpoints(flags, &members, &listener).await?;
+    settings.endpoints = endpoints.into_iter().map(|it| it.url).collect();
     let (address, endpoints) = (listener.describe(), settings.endpoints.join(","));
     tracing::info!(address, endpoints, "started gRPC proxy");
     rusd_process::metrics::init_process();
@@ -78,7 +78,7 @@ pub(super) async fn serve(
             listener,
             tls,
             app(false),
-            options(flags, 2 * reserve_connections()),
+            options(flags, budget, 2 * reserve_connections()),
             stop.clone(),
         ));
     }
@@ -89,7 +89,7 @@ pub(super) async fn serve(
         listener,
         tls(),
         app(true),
-        options(flags, clients_max),
+        options(flags, budget, clients_max),
         stop,
     )
     .await;
@@ -103,7 +103,7 @@ fn advertised_host(flags: &Flags) -> Option<Arc<str>> {
 }
 
 /// All but the endpoints.
-fn settings(flags: &Flags) -> Result<Settings, &'static str> {
+fn settings(flags: &Flags, budget: &'static MemoryBudget) -> Result<Settings, &'static str> {
     if flags.text("experimental-leasing-prefix").is_some() {
         return Err(
             "--experimental-leasing-prefix is not supported: remove it, and reads go to the cluster",
@@ -132,6 +132,7 @@ fn settings(flags: &Flags) -> Result<Settings, &'static str> {
             .map(|bytes: u64| bytes.min(MESSAGE_BYTES_MAX as u64) as usize)
     };
     Ok(Settings {
+        budget,
         endpoints: Vec::new(),
         prefixes_locks: flags.is_on("namespace-locks"),
         auto_sync: flags.time("endpoints-auto-sync-interval"),
@@ -153,8 +154,9 @@ fn settings(flags: &Flags) -> Result<Settings, &'static str> {
     })
 }
 
-fn options(flags: &Flags, connections_max: usize) -> ServeOptions {
+fn options(flags: &Flags, budget: &'static MemoryBudget, connections_max: usize) -> ServeOptions {
     ServeOptions {
+        budget,
         max_concurrent_streams: flags.get("max-concurrent-streams").unwrap_or(u32::MAX),
         server_ping_interval: flags
             .time("grpc-keepalive-interval")

@@ -67,14 +67,14 @@ pub fn run(args: &[OsString]) -> Option<ExitCode> {
 
 fn serve(is_gateway: bool, flags: &Flags) -> Result<StopSignal, Failure> {
     rusd_process::raise_open_files_limit();
-    rusd_process::limit_memory(None);
-    let runtimes = Runtimes::start()?;
+    let budget = rusd_process::limit_memory(None);
+    let runtimes = Runtimes::start(budget)?;
     let (stop, stopped) = watch::channel(false);
     let ended = runtimes.shared.block_on(async {
         let mut serving = std::pin::pin!(async {
             match is_gateway {
-                true => gateway::serve(flags, stopped).await,
-                false => grpc::serve(flags, runtimes.clients(), stopped).await,
+                true => gateway::serve(flags, budget, stopped).await,
+                false => grpc::serve(flags, budget, runtimes.clients(), stopped).await,
             }
         });
         let signal = tokio::select! {

@@ -51,13 +51,20 @@ fn with_actor(kind: TokenKind, test: impl FnOnce(World) + Send + 'static) {
             tokens: kind,
             workers: 2,
         };
-        let ports =
-            rusd_auth::start(&arbiter.handle(), config, Some(keys.clone())).connect(Links {
-                proposer: Proposer::new(propose, Arc::new(RequestIds::new(MemberId(1), 0))),
-                workers: work,
-                auth: accounts.0.auth_views(),
-                tokens: tokens.clone(),
-            });
+        let links = Links {
+            proposer: Proposer::new(propose, Arc::new(RequestIds::new(MemberId(1), 0))),
+            workers: work,
+            auth: accounts.0.auth_views(),
+            tokens: tokens.clone(),
+        };
+        let (mailbox, ports) = rusd_auth::mailbox();
+        rusd_auth::start(
+            mailbox,
+            &arbiter.handle(),
+            config,
+            Some(keys.clone()),
+            links,
+        );
         let world = World {
             ports,
             raft,

@@ -100,7 +100,15 @@ fn the_actor_holds_the_log_at_once_and_uploads_what_follows() {
         recipients: Recipients::default(),
         lower_priority: || {},
     };
-    let ports = rusd_backup::start(&arbiter.handle(), settings, member.clone()).unwrap();
+    let (mailbox, ports) = rusd_backup::mailbox();
+    rusd_backup::start(
+        mailbox,
+        &arbiter.handle(),
+        settings,
+        Default::default(),
+        member.clone(),
+    )
+    .unwrap();
     assert_eq!(member.hold.load(Ordering::SeqCst), 0);
     let (_sender, pause) = flume::bounded::<()>(0);
     let reaches = |index| {

@@ -7,7 +7,7 @@ use rusd_compactor::{AutoMode, CompactorConfig, Links, Ports};
 use rusd_messages::compactor::{CompactStepped, CompactionPending, RevisionAdvanced};
 use rusd_messages::mvcc::CompactStep;
 use rusd_messages::raft::Propose;
-use rusd_messages::{MemberId, Port, Probe, Reply, Role, RoleChanged, Stop, Term, Tick};
+use rusd_messages::{MemberId, Port, Probe, Proposer, Reply, Role, RoleChanged, Stop, Term, Tick};
 use rusd_proto::etcdserverpb::{CompactionRequest, InternalRaftRequest};
 use rusd_proto::request::RequestIds;
 use rusd_proto::{ApplyReply, EtcdError};
@@ -32,14 +32,14 @@ fn with_actor(auto: AutoMode, test: impl FnOnce(World) + Send + 'static) {
             pause_ms: 10,
         };
         let ids = Arc::new(RequestIds::new(MemberId(1), 0));
-        let started = rusd_compactor::start(&arbiter.handle(), config, ids);
         let (propose, raft) = Port::probe(10);
         let (compact_step, mvcc) = Port::probe(10);
         let links = Links {
-            propose,
+            proposer: Proposer::new(propose, ids),
             compact_step,
         };
-        let ports = started.connect(links);
+        let (mailbox, ports) = rusd_compactor::mailbox();
+        rusd_compactor::start(mailbox, &arbiter.handle(), config, links);
         let world = World { ports, raft, mvcc };
         let done = std::thread::spawn(move || test(world)).join();
         arbiter.stop();

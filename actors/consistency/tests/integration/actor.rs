@@ -26,12 +26,13 @@ fn o_07_a_leader_collects_hashes_and_proposes_the_alarm() {
     };
     let ((collect, transport), (propose, raft)) = (Port::probe(4), Port::probe(4));
     let proposer = Proposer::new(propose, Arc::new(RequestIds::new(member, 0)));
-    let started = rusd_consistency::start(&arbiter.handle(), Checker::new(config, 0));
-    let ports = started.connect(Links {
+    let links = Links {
         collect,
         proposer,
         raft: Port::probe(1).0,
-    });
+    };
+    let (mailbox, ports) = rusd_consistency::mailbox();
+    rusd_consistency::start(mailbox, &arbiter.handle(), Checker::new(config, 0), links);
     let tick = |now_ms| ports.tick.deliver(Tick { now_ms }).unwrap();
     let published = Arc::new(Published {
         members: vec![Member::default(); 3],

@@ -38,7 +38,8 @@ impl LeaseTimer {
         handed_over: impl FnOnce(Term) -> Option<Index>,
         now_ms: u64,
     ) -> Option<LeaseTimes> {
-        if let Some((term, applied)) = self.leads.zip(self.leads.and_then(handed_over)) {
+        let left = self.leads.filter(|_| self.config.passes_times);
+        if let Some((term, applied)) = left.zip(left.and_then(handed_over)) {
             let mut times = LeaseTimes {
                 term: term.0 + 1,
                 applied: applied.0,

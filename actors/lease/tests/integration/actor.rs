@@ -33,13 +33,26 @@ fn with_actor(propose_bound: usize, test: impl FnOnce(World) + Send + 'static) {
             election_timeout_ms: 1_000,
             request_timeout_ms: 7_000,
             checkpoint_interval_ms: None,
+            passes_times: true,
         };
         let ids = Arc::new(RequestIds::new(MemberId(1), 0));
         let live = Arc::new(LiveLeases::default());
         let (propose, raft) = Port::probe(propose_bound);
         let proposer = Proposer::new(propose, ids);
-        let started = rusd_lease::start(&arbiter.handle(), config, live, Clock::start());
-        let ports = started.connect(Links { proposer });
+        let links = Links {
+            proposer,
+            send_times: Port::probe(1).0,
+            raft: Arc::default(),
+        };
+        let (mailbox, ports) = rusd_lease::mailbox();
+        rusd_lease::start(
+            mailbox,
+            &arbiter.handle(),
+            config,
+            live,
+            Clock::start(),
+            links,
+        );
         let world = World { ports, raft };
         let done = std::thread::spawn(move || test(world)).join();
         arbiter.stop();

@@ -16,6 +16,7 @@ fn member(ids: &[LeaseId], leads: Option<Term>) -> (LeaseTimer, Arc<LiveLeases>)
         election_timeout_ms: 1_000,
         request_timeout_ms: 7_000,
         checkpoint_interval_ms: None,
+        passes_times: true,
     };
     let live = Arc::<LiveLeases>::default();
     let mut timer = LeaseTimer::new(config, live.clone());

@@ -61,6 +61,7 @@ const CONFIG: LeaseConfig = LeaseConfig {
     election_timeout_ms: 1_000,
     request_timeout_ms: 7_000,
     checkpoint_interval_ms: None,
+    passes_times: true,
 };
 
 struct World {

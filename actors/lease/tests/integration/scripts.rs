@@ -32,6 +32,7 @@ impl Runner {
             election_timeout_ms: 1_000,
             request_timeout_ms: 7_000,
             checkpoint_interval_ms: (checkpoint_s > 0).then_some(checkpoint_s * 1_000),
+            passes_times: true,
         };
         let live = Arc::new(LiveLeases::default());
         Self {

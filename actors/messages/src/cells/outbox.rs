@@ -89,12 +89,11 @@ struct Queue {
 }
 
 impl Queue {
-    fn push(&mut self, message: Message) -> bool {
+    fn push(&mut self, message: Message, bytes_max: &[usize; LANES]) -> bool {
         let lane = Lane::of(&message) as usize;
         let bytes = message.encoded_len();
         // One that is larger than the lane passes alone.
-        let bytes_max = || MemoryBudget::of_process().raft.lanes[lane];
-        if self.bytes[lane] > 0 && self.bytes[lane] + bytes > bytes_max() {
+        if self.bytes[lane] > 0 && self.bytes[lane] + bytes > bytes_max[lane] {
             return false;
         }
         self.bytes[lane] += bytes;
@@ -252,19 +251,36 @@ impl Drop for LinkReader {
 }
 
 /// The queues for all other members.
-#[derive(Debug, Default)]
-pub struct Outbox(RwLock<BTreeMap<MemberId, Arc<PeerQueue>>>);
+#[derive(Debug)]
+pub struct Outbox {
+    peers: RwLock<BTreeMap<MemberId, Arc<PeerQueue>>>,
+    lane_bytes_max: [usize; LANES],
+}
+
+impl Default for Outbox {
+    fn default() -> Self {
+        Self::new(&MemoryBudget::AMPLE)
+    }
+}
 
 impl Outbox {
+    /// Without members.
+    pub fn new(budget: &MemoryBudget) -> Self {
+        Self {
+            peers: RwLock::default(),
+            lane_bytes_max: budget.raft.lanes,
+        }
+    }
+
     /// Queues messages for the members that they name, and returns whom one of them will not reach.
     pub fn post(&self, messages: Vec<Message>) -> BTreeSet<MemberId> {
-        let peers = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
         let mut unreachable = BTreeSet::new();
         let mut told: BTreeMap<MemberId, Arc<PeerQueue>> = BTreeMap::new();
         for message in messages {
             let to = MemberId(message.to);
             match peers.get(&to) {
-                Some(queue) if queue.lock().push(message) => {
+                Some(queue) if queue.lock().push(message, &self.lane_bytes_max) => {
                     told.entry(to).or_insert_with(|| queue.clone());
                 }
                 _ => drop(unreachable.insert(to)),
@@ -281,21 +297,21 @@ impl Outbox {
 
     /// Whether a member has dialled the stream of [`Link::Messages`].
     pub fn has_stream(&self, member: MemberId) -> bool {
-        let peers = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
         let queue = peers.get(&member);
         queue.is_some_and(|it| it.lock().attached[Link::Messages as usize].is_some())
     }
 
     /// The queue for a member, which from now on is one of those that messages can be posted to.
     pub fn open(&self, member: MemberId) -> Arc<PeerQueue> {
-        let mut peers = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.write().unwrap_or_else(PoisonError::into_inner);
         peers.entry(member).or_default().clone()
     }
 
     /// Forgets a member. Its links end once they have sent what is queued, such as the commit of its removal.
     pub fn close(&self, member: MemberId) {
         let queue = {
-            let mut peers = self.0.write().unwrap_or_else(PoisonError::into_inner);
+            let mut peers = self.peers.write().unwrap_or_else(PoisonError::into_inner);
             peers.remove(&member)
         };
         if let Some(queue) = queue {

@@ -35,9 +35,8 @@ pub struct SinkLimits {
 /// Enough for a client that reads.
 const LEAST_BYTES: usize = 64 << 10;
 
-/// The part of one stream among so many in what all may hold; never more than `most_bytes`.
-pub fn part_of_one(most_bytes: usize, streams: usize) -> usize {
-    let all_bytes = crate::MemoryBudget::of_process().clients.unread_events;
+/// The part of one stream among so many in the `all_bytes` that all may hold; never more than `most_bytes`.
+pub fn part_of_one(all_bytes: usize, most_bytes: usize, streams: usize) -> usize {
     let part = (all_bytes / streams.max(1)).max(LEAST_BYTES);
     part.min(most_bytes)
 }
@@ -363,9 +362,10 @@ mod tests {
 
     #[test]
     fn p6_the_more_streams_there_are_the_less_each_may_hold_back() {
-        let parts = [0, 1, 128, 1024, 100_000].map(|streams| part_of_one(2 << 20, streams));
+        let parts =
+            [0, 1, 128, 1024, 100_000].map(|streams| part_of_one(256 << 20, 2 << 20, streams));
         assert_eq!(parts, [2 << 20, 2 << 20, 2 << 20, 256 << 10, 64 << 10]);
-        assert_eq!(part_of_one(100, 1_000_000), 100);
+        assert_eq!(part_of_one(256 << 20, 100, 1_000_000), 100);
     }
 
     #[test]

@@ -8,8 +8,6 @@ pub const BATCH_BYTES: usize = 64 << 10;
 pub const BATCH_INTERVAL_MS: u64 = 100;
 /// A batch in the engine writer's hands and one behind it: more are collected meanwhile.
 pub const BATCHES_OUT_MAX: usize = 2;
-/// Bytes that the engine does not have yet, beyond which Raft gets no credits, which in the end slows clients down.
-pub const UNWRITTEN_BYTES_MAX: usize = rusd_messages::MemoryBudget::AMPLE.store.unwritten;
 /// What an entry takes in the log besides its data, about.
 const ENTRY_OVERHEAD_BYTES: usize = 32;
 /// Bytes of log that change nothing, after which a batch is written all the same: the log is only truncated through the

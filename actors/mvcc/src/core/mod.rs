@@ -14,7 +14,7 @@
 //!
 //! # Back-pressure
 //!
-//! At most [`batching::BATCHES_OUT_MAX`] batches are with the engine writer. Beyond [`UNWRITTEN_BYTES_MAX`] bytes that
+//! At most [`batching::BATCHES_OUT_MAX`] batches are with the engine writer. Beyond the budget's bytes that
 //! the engine does not have yet, Raft gets no credits back until the engine has caught up, and so hands on no more
 //! entries.
 
@@ -22,6 +22,7 @@ pub mod batching;
 mod bulk;
 mod effect;
 mod hub;
+mod index;
 mod outbox;
 mod prefetch;
 mod snapshot;
@@ -29,12 +30,14 @@ mod tokens;
 mod unread;
 
 pub use effect::{Effect, Write};
+pub(crate) use index::IndexUse;
 
 use crate::Progress;
 use crate::events::{self, event, previous};
-use batching::{BATCH_INTERVAL_MS, Batching, UNWRITTEN_BYTES_MAX};
+use batching::{BATCH_INTERVAL_MS, Batching};
 use bytes::Bytes;
 use hub::Hub;
+use index::IndexEstimate;
 use outbox::Outbox;
 use rusd_messages::cells::simple_tokens::SimpleTokens;
 use rusd_messages::compactor::{CompactStepped, CompactionPending, RevisionAdvanced};
@@ -43,9 +46,7 @@ use rusd_messages::members::{AlarmChange, MembersChanged};
 use rusd_messages::mvcc::{CommittedEntry, Digest, EntryKind, LEASE_KEYS_MAX};
 use rusd_messages::raft::{Applied as Credits, ConfApplied};
 use rusd_messages::watch::{Committed, Compacted, Event, Lagged, RevisionEvents, WatchDemand};
-use rusd_messages::{
-    Index, LeaseId, LiveLeases, MemoryBudget, MemoryLimit, Published, Reply, fatal,
-};
+use rusd_messages::{Index, LeaseId, LiveLeases, MemoryBudget, Published, Reply, fatal};
 use rusd_proto::etcdserverpb::AlarmType;
 use rusd_proto::{ApplyReply, ApplyResult};
 use rusd_state::auth::TokenChange;
@@ -66,6 +67,9 @@ pub struct Core {
     now_ms: u64,
     hub: Hub,
     batching: Batching,
+    /// Entries that wait until the engine has caught up. Raft's credits bound them.
+    unapplied: VecDeque<CommittedEntry>,
+    index: IndexEstimate,
     /// The revision has moved since the compactor was told of it.
     revision_unreported: bool,
     /// Callers of compactions who wait for the physical removal.
@@ -86,47 +90,33 @@ impl Core {
     pub fn new(
         machine: StateMachine,
         live_leases: Arc<LiveLeases>,
+        tokens: Arc<SimpleTokens>,
         demand: Arc<WatchDemand>,
+        budget: &MemoryBudget,
     ) -> Self {
         Self {
             hub: Hub::new(demand, machine.views()),
             machine,
             live_leases,
-            tokens: Arc::default(),
+            tokens,
             now_ms: 0,
             batching: Batching::default(),
+            unapplied: VecDeque::new(),
+            index: IndexEstimate::new(budget),
             revision_unreported: false,
             physical_compactions: Vec::new(),
             withheld_through: None,
-            unwritten_bytes_max: UNWRITTEN_BYTES_MAX,
-            events_bytes_max: MemoryBudget::AMPLE.store.events,
-            response_bytes_max: MemoryBudget::AMPLE.clients.write_response,
+            unwritten_bytes_max: budget.store.unwritten,
+            events_bytes_max: budget.store.events,
+            response_bytes_max: budget.clients.write_response,
             bulk_revision: 0,
             is_frozen: false,
         }
     }
 
-    /// Shrinks the engine's backlog, the recent records and the events of a batch for a process with this limit.
-    #[must_use]
-    pub fn within(self, memory: MemoryLimit) -> Self {
-        self.budgeted(&MemoryBudget::of(memory))
-    }
-
-    pub(crate) fn budgeted(mut self, budget: &MemoryBudget) -> Self {
-        self.machine
-            .store_mut()
-            .limit_ring(budget.store.record_ring);
-        Self {
-            unwritten_bytes_max: budget.store.unwritten,
-            events_bytes_max: budget.store.events,
-            response_bytes_max: budget.clients.write_response,
-            ..self
-        }
-    }
-
     /// Whether no entry should be applied until the engine has caught up. Raft's credits alone do not ensure that: a
     /// put with `ignore_value` or a delete can write far more than the size of its entry.
-    pub(crate) fn is_engine_full(&self) -> bool {
+    fn is_engine_full(&self) -> bool {
         self.machine.unwritten_bytes() > self.unwritten_bytes_max + self.unwritten_bytes_max / 2
     }
 
@@ -187,25 +177,24 @@ impl Core {
     ///
     /// `observe` is called after each entry with its request (None for a conf change and for the empty entry of a new
     /// leader) and with what it came to (None if it had been applied before the restart).
+    ///
+    /// Returns how many entries it has applied. The batch ends early while the engine is full. The rest is applied by a
+    /// later call, which should follow each [`engine_wrote`](Self::engine_wrote) and needs no new entries.
     pub fn apply(
         &mut self,
         entries: Vec<CommittedEntry>,
-        observe: impl FnMut(Option<&Bytes>, Option<&Applied>),
-        effects: &mut Vec<Effect>,
-    ) {
-        self.apply_until(&mut entries.into(), |_| false, observe, effects);
-    }
-
-    /// As [`apply`](Self::apply). The batch ends early once `stops` holds, and the rest stays in `entries`.
-    pub(crate) fn apply_until(
-        &mut self,
-        entries: &mut VecDeque<CommittedEntry>,
-        stops: fn(&Self) -> bool,
         mut observe: impl FnMut(Option<&Bytes>, Option<&Applied>),
         effects: &mut Vec<Effect>,
-    ) {
+    ) -> usize {
+        self.unapplied.extend(entries);
+        let waiting = self.unapplied.len();
+        if waiting == 0 || self.is_engine_full() {
+            return 0;
+        }
         let mut outbox = Outbox::new(self.hub.wants_events());
-        while let Some(entry) = entries.pop_front_if(|_| !stops(self)) {
+        while !self.is_engine_full()
+            && let Some(entry) = self.unapplied.pop_front()
+        {
             self.batching.applied(entry.data.len());
             let is_request = entry.kind == EntryKind::Request && !entry.data.is_empty();
             let request = is_request.then(|| entry.data.clone());
@@ -230,6 +219,7 @@ impl Core {
         outbox.empty_into(&mut self.hub, effects);
         self.write_out(effects);
         self.check();
+        waiting - self.unapplied.len()
     }
 
     fn apply_entry(

@@ -2,16 +2,9 @@
 
 use super::Core;
 use rusd_messages::Index;
-use rusd_messages::cells::simple_tokens::SimpleTokens;
 use rusd_state::auth::TokenChange;
-use std::sync::Arc;
 
 impl Core {
-    /// Keeps the tokens in a table that others read.
-    pub fn sharing_tokens(self, tokens: Arc<SimpleTokens>) -> Self {
-        Self { tokens, ..self }
-    }
-
     pub(super) fn change_tokens(&self, index: Index, change: &TokenChange) {
         match change {
             TokenChange::Issued { user, secret } => {

@@ -172,7 +172,7 @@ impl Writer {
             return;
         };
         if let Copying::Defragmentation(_) = copying
-            && let Err(why) = (self.check_memory)()
+            && let Err(why) = (self.links.check_memory)()
         {
             return self.core.copy_failed(why);
         }
@@ -255,9 +255,12 @@ impl Writer {
         DEFRAG_INFLIGHT.set(0);
         tracing::info!(took_ms, "finished defragmentation");
         self.engine = self.engines.engine();
-        let _stopped = self.persisted.deliver(covers);
+        let _stopped = self.links.persisted.deliver(covers);
         let engine = self.engine.clone();
-        let _stopped = self.replaced.deliver(EngineReplaced { engine, retired });
+        let _stopped = self
+            .links
+            .replaced
+            .deliver(EngineReplaced { engine, retired });
         for reply in replies {
             reply.send(Ok(()));
         }

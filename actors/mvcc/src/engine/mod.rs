@@ -133,13 +133,23 @@ pub enum Work {
 /// Fails with the reason if the process has too little memory to keep a second engine.
 pub type MemoryCheck = fn() -> Result<(), String>;
 
+/// What the engine's threads send to, and what they read.
+pub struct EngineLinks {
+    /// Batches wait until this Raft has synced their entries.
+    pub raft: Arc<RaftStatus>,
+    /// Runs before each page of a defragmentation, and aborts it by failing.
+    pub check_memory: MemoryCheck,
+    /// Gets each batch that is written.
+    pub wrote: Port<EngineWrote>,
+    /// Gets the engine that a defragmentation has made.
+    pub replaced: Port<EngineReplaced>,
+    /// Gets what is durable.
+    pub persisted: Port<EnginePersisted>,
+}
+
 /// What the writer thread is sent.
 enum Job {
     Work(Work),
-    /// From now on, batches wait for the sync of their entries.
-    Follow(Arc<RaftStatus>),
-    /// From now on, each page of a defragmentation needs this check to pass.
-    CheckMemory(MemoryCheck),
     /// A report of the disk's space is waiting.
     Wake,
     /// Look whether another process has changed a file of the checkpoint.
@@ -182,23 +192,13 @@ pub struct EngineWriter {
 }
 
 impl EngineWriter {
-    /// Starts the threads. What is durable goes to `persisted`. An error if the operating system gives no thread.
+    /// Starts the threads. With `auto_defragment`, the engine is also defragmented without a request. An error if the
+    /// operating system gives no thread.
     pub fn spawn(
         setup: EngineSetup,
-        wrote: Port<EngineWrote>,
-        replaced: Port<EngineReplaced>,
-        persisted: Port<EnginePersisted>,
-    ) -> io::Result<Self> {
-        Self::spawn_with(setup, false, wrote, replaced, persisted)
-    }
-
-    /// As [`spawn`](Self::spawn). With `auto_defragment`, the engine is also defragmented without a request.
-    pub(crate) fn spawn_with(
-        setup: EngineSetup,
         auto_defragment: bool,
-        wrote: Port<EngineWrote>,
-        replaced: Port<EngineReplaced>,
-        persisted: Port<EnginePersisted>,
+        budget: &MemoryBudget,
+        links: EngineLinks,
     ) -> io::Result<Self> {
         let (work, queue) = flume::bounded(QUEUED_WORK);
         let EngineSetup {
@@ -219,7 +219,7 @@ impl EngineWriter {
                 if lacks_parts { Duration::MAX } else { age },
             )
         });
-        let schedule = Schedule::new(checkpoints, found, 0).within(MemoryBudget::of_process());
+        let schedule = Schedule::new(checkpoints, found, 0).within(budget);
         let mut core = Core::new(persist, schedule, progress);
         if !auto_defragment {
             core.defragment_only_on_request();
@@ -228,8 +228,6 @@ impl EngineWriter {
         let jobs = work.downgrade();
         let reports = DiskReports { jobs, space };
         let writer = Writer {
-            raft: Arc::default(),
-            check_memory: || Ok(()),
             space_reports,
             core,
             epoch: Instant::now(),
@@ -237,7 +235,7 @@ impl EngineWriter {
             parts,
             parts_verified: Instant::now(),
             scrubbers: [
-                Scrubber::spawn(engines.clone())?,
+                Scrubber::spawn(engines.clone(), budget.store.warm_file as u64)?,
                 checkpoint_scrub::spawn(engines.clone(), reports.clone())?,
             ],
             engines,
@@ -246,10 +244,8 @@ impl EngineWriter {
             is_misnamed: false,
             copying: None,
             proof: None,
-            persister: Persister::spawn(persisted.clone())?,
-            wrote,
-            replaced,
-            persisted,
+            persister: Persister::spawn(links.persisted.clone())?,
+            links,
         };
         let pins = writer.pins.clone();
         std::thread::Builder::new()
@@ -260,16 +256,6 @@ impl EngineWriter {
             reports,
             pins,
         })
-    }
-
-    /// Keeps the engine behind the synced log of this Raft.
-    pub(crate) fn follow(&self, raft: Arc<RaftStatus>) {
-        let _closed = self.work.send(Job::Follow(raft));
-    }
-
-    /// Runs `check` before each page of a defragmentation, and aborts the defragmentation if it fails.
-    pub fn check_memory_with(&self, check: MemoryCheck) {
-        let _closed = self.work.send(Job::CheckMemory(check));
     }
 
     /// Hands work over, waiting for the writer if it must.

@@ -34,13 +34,13 @@ pub(super) struct Scrubber {
 
 impl Scrubber {
     /// Starts no thread for an engine that every start reads in full.
-    pub(super) fn spawn(engines: Arc<EngineDir>) -> io::Result<Self> {
+    pub(super) fn spawn(engines: Arc<EngineDir>, warm_bytes_max: u64) -> io::Result<Self> {
         let Some(is_due) = engines.engine().index_files().map(IndexFiles::was_loaded) else {
             return Ok(Self { running: None });
         };
         Self::start("engine-scrub", move |stopped| {
             if is_due {
-                super::warm_up::run(&engines, stopped);
+                super::warm_up::run(&engines, warm_bytes_max, stopped);
             }
             run(&engines, is_due, stopped)
         })

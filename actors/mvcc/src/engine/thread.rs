@@ -5,12 +5,11 @@ use super::copying::{Copying, Proof};
 use super::core::{Action, Core};
 use super::persist::Persister;
 use super::scrub::Scrubber;
-use super::{DiskSpace, EngineReplaced, Job, Work};
+use super::{DiskSpace, EngineLinks, Job, Work};
 use crate::core::Write;
 use crate::metrics::{CHECKPOINT_MISSING, COMMIT_SECONDS};
+use rusd_messages::fatal;
 use rusd_messages::mvcc::EngineWrote;
-use rusd_messages::raft::EnginePersisted;
-use rusd_messages::{Port, RaftStatus, fatal};
 use rusd_storage::engine::{Engine, EngineDir, EngineError, Parts, WriteBatch};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -24,8 +23,7 @@ const LOG_WAIT: Duration = Duration::from_secs(1);
 
 pub(super) struct Writer {
     pub(super) core: Core,
-    pub(super) raft: Arc<RaftStatus>,
-    pub(super) check_memory: super::MemoryCheck,
+    pub(super) links: EngineLinks,
     /// When the core's time began.
     pub(super) epoch: Instant,
     pub(super) engine: Arc<dyn Engine>,
@@ -46,9 +44,6 @@ pub(super) struct Writer {
     pub(super) persister: Persister,
     /// Of the engine and of the checkpoint.
     pub(super) scrubbers: [Scrubber; 2],
-    pub(super) wrote: Port<EngineWrote>,
-    pub(super) replaced: Port<EngineReplaced>,
-    pub(super) persisted: Port<EnginePersisted>,
 }
 
 impl Writer {
@@ -58,11 +53,11 @@ impl Writer {
             let now_ms = (now - self.epoch).as_millis() as u64;
             self.take_news();
             if let Some(index) = self.core.awaited_entry()
-                && !self.raft.synced.covers(index)
+                && !self.links.raft.synced.covers(index)
                 // A log that lacks files may never sync again. A snapshot must not wait for it.
-                && !(self.raft.vitals.lacks_files.get() && self.pins.load(Ordering::Relaxed) > 0)
+                && !(self.links.raft.vitals.lacks_files.get() && self.pins.load(Ordering::Relaxed) > 0)
             {
-                if !self.raft.synced.wait(index, LOG_WAIT) && queue.is_disconnected() {
+                if !self.links.raft.synced.wait(index, LOG_WAIT) && queue.is_disconnected() {
                     return;
                 }
                 now = Instant::now();
@@ -118,8 +113,6 @@ impl Writer {
     fn take_job(&mut self, job: Job) {
         match job {
             Job::Work(work) => self.take(work),
-            Job::CheckMemory(check) => self.check_memory = check,
-            Job::Follow(raft) => self.raft = raft,
             Job::Wake => {}
             Job::LookAtCheckpoint | Job::CheckpointDamaged if self.check_files().is_err() => {}
             Job::LookAtCheckpoint => {
@@ -208,7 +201,7 @@ impl Writer {
             fatal("writing to the engine", &error);
         }
         // A stopped state machine needs no news.
-        let _stopped = self.wrote.deliver(EngineWrote { seq: batch.seq });
+        let _stopped = self.links.wrote.deliver(EngineWrote { seq: batch.seq });
     }
 
     fn write_part(&mut self, part: &WriteBatch) -> Result<(), EngineError> {

@@ -5,7 +5,6 @@
 #![allow(clippy::disallowed_methods)]
 
 use super::scrub::{Stopped, pause};
-use rusd_messages::MemoryBudget;
 use rusd_storage::engine::EngineDir;
 use std::fs::File;
 use std::io::{self, Read};
@@ -17,10 +16,9 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// The scrub reads a smaller file within seconds.
 const FILE_BYTES_MIN: u64 = 64 << 20;
 
-/// Reads nothing if the file exceeds half of the memory limit. It would evict the pages that clients use.
-pub(super) fn run(engines: &EngineDir, stopped: &Stopped) {
+/// Reads nothing if the file exceeds `bytes_max`. It would evict the pages that clients use.
+pub(super) fn run(engines: &EngineDir, bytes_max: u64, stopped: &Stopped) {
     let (dir, started) = (engines.engine_dir(), Instant::now());
-    let bytes_max = MemoryBudget::of_process().store.warm_file as u64;
     // The pause leaves the disk to the log for half of the time. A replaced file keeps its space while it is open.
     let continues = |took| pause(stopped, took) && engines.engine_dir() == dir;
     match read_largest(&dir, FILE_BYTES_MIN..=bytes_max, continues) {

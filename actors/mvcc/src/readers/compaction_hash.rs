@@ -25,13 +25,13 @@ pub(crate) struct CompactionHasher {
 
 impl CompactionHasher {
     /// Starts the thread.
-    pub(crate) fn spawn() -> io::Result<Self> {
+    pub(crate) fn spawn(budget: &MemoryBudget) -> io::Result<Self> {
+        let bytes = CACHE_BYTES_MAX.min(budget.index / INDEX_SHARE);
         let (work, queue) = flume::bounded(QUEUED_COMPACTIONS);
         std::thread::Builder::new()
             .name("compaction-hash".to_owned())
             .spawn(move || {
                 priority::lower_priority();
-                let bytes = CACHE_BYTES_MAX.min(MemoryBudget::of_process().index / INDEX_SHARE);
                 let (mut cache, epoch) = (CrcCache::new(bytes), Instant::now());
                 for compaction in queue {
                     hash(compaction, &mut cache, epoch.elapsed());

@@ -18,24 +18,17 @@ use std::sync::Arc;
 /// The hub has one page outstanding at a time.
 const HISTORY_QUEUE: usize = 16;
 
-/// Starts the reader of history. An error if the operating system gives no thread.
-pub fn spawn_history(views: &Views) -> io::Result<Port<History>> {
-    spawn_history_for(views, Arc::default())
-}
-
-/// As [`spawn_history`]. Of a revision that is larger than a page, it keeps only the keys that the hub names in
-/// `demand`.
-pub fn spawn_history_for(views: &Views, demand: Arc<WatchDemand>) -> io::Result<Port<History>> {
-    spawn_history_pool(views, demand, 1)
-}
-
-/// As [`spawn_history_for`]. Up to `threads` read the parts of one page. All but the first start on demand.
-pub fn spawn_history_pool(
+/// Starts the reader of history. Of a revision that is larger than a page, it keeps only the keys that the hub names in
+/// `demand`. Up to `threads` read the parts of one page, and all but the first start on demand. An error if the
+/// operating system gives no thread.
+pub fn spawn_history(
     views: &Views,
     demand: Arc<WatchDemand>,
     threads: usize,
+    budget: &MemoryBudget,
 ) -> io::Result<Port<History>> {
-    let mut splitter = Splitter::new(threads, MemoryBudget::of_process().store.events);
+    let bytes_max = budget.store.events;
+    let mut splitter = Splitter::new(threads, bytes_max);
     let (port, queue) = Port::<History>::to_thread("history", HISTORY_QUEUE);
     let views = views.clone();
     std::thread::Builder::new()
@@ -45,7 +38,8 @@ pub fn spawn_history_pool(
                 let request = Delivery::open(request);
                 let keys = demand.history_keys();
                 let split = splitter.read(&views.load_for_watches(), &request).map(Ok);
-                let Some(result) = split.or_else(|| history_of(&views, &request, keys.as_deref()))
+                let Some(result) =
+                    split.or_else(|| history_of(&views, &request, keys.as_deref(), bytes_max))
                 else {
                     return;
                 };
@@ -67,17 +61,18 @@ pub fn spawn_history_pool(
 /// A page of past events, from the newest view; None if the member is stopping. Compaction is the only error: an engine
 /// that fails otherwise ends the process.
 pub fn history(views: &Views, request: &History) -> Option<Result<HistoryRevisions, HistoryError>> {
-    history_of(views, request, None)
+    history_of(views, request, None, usize::MAX)
 }
 
 fn history_of(
     views: &Views,
     request: &History,
     keys: Option<&KeySet>,
+    bytes_max: usize,
 ) -> Option<Result<HistoryRevisions, HistoryError>> {
     let view = views.load_for_watches();
     // Only a hub that names its keys knows what to do with an oversized revision.
-    let bytes_max = keys.map_or(usize::MAX, |_| MemoryBudget::of_process().store.events);
+    let bytes_max = keys.map_or(usize::MAX, |_| bytes_max);
     match history_page(&view, request, keys, bytes_max) {
         Ok(page) => Some(Ok(page)),
         // A view that compaction has overtaken cannot read what it promised; neither can a newer one.

@@ -17,7 +17,7 @@ mod history_parts;
 #[allow(unsafe_code)] // Setting the priority of a thread is a call of the C library.
 pub(crate) mod priority;
 
-pub use history::{history, spawn_history, spawn_history_for, spawn_history_pool};
+pub use history::{history, spawn_history};
 pub use priority::lower_priority;
 
 use crate::turns::{READS_PER_CONNECTION_MAX, Turn, Turns};
@@ -36,14 +36,13 @@ const SLICE_NS: u64 = 1_000_000;
 /// A reader that was started on demand exits after so long without work, which frees its heap.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Starts so many readers. An error if the operating system gives no thread.
-pub fn spawn_readers(threads: usize) -> io::Result<Port<Read>> {
-    spawn_reader_pool(threads..=threads)
-}
-
-/// Starts the smallest number of readers in `threads`. While all are busy, it starts more, up to the largest.
-pub fn spawn_reader_pool(threads: RangeInclusive<usize>) -> io::Result<Port<Read>> {
-    Pool::start(threads, IDLE_TIMEOUT).map(|(port, _)| port)
+/// Starts the smallest number of readers in `threads`. While all are busy, it starts more, up to the largest. An
+/// error if the operating system gives no thread.
+pub fn spawn_readers(
+    threads: RangeInclusive<usize>,
+    budget: &MemoryBudget,
+) -> io::Result<Port<Read>> {
+    Pool::start(threads, IDLE_TIMEOUT, budget).map(|(port, _)| port)
 }
 
 struct Pool {
@@ -64,10 +63,11 @@ impl Pool {
     fn start(
         threads: RangeInclusive<usize>,
         idle_timeout: Duration,
+        budget: &MemoryBudget,
     ) -> io::Result<(Port<Read>, Arc<Self>)> {
         let (port, queue) = Port::<Read>::to_thread("reader", READS_MAX);
         let state = Mutex::new(State {
-            turns: Turns::budgeted(MemoryBudget::of_process()),
+            turns: Turns::new(budget),
             threads: *threads.start(),
             busy: 0,
         });
@@ -189,7 +189,8 @@ mod tests {
 
     #[test]
     fn readers_start_while_all_are_busy_and_exit_when_idle() {
-        let (port, pool) = Pool::start(1..=5, Duration::from_millis(1)).unwrap();
+        let (port, pool) =
+            Pool::start(1..=5, Duration::from_millis(1), &MemoryBudget::AMPLE).unwrap();
         let threads = || locked(&pool.state).threads;
         assert_eq!(threads(), 1);
         let ((begin, begun), (release, released)) = (flume::unbounded(), flume::unbounded::<()>());
@@ -216,7 +217,7 @@ mod tests {
 
     #[test]
     fn a_short_read_does_not_wait_for_the_long_ones_of_another_connection() {
-        let port = spawn_readers(1).unwrap();
+        let port = spawn_readers(1..=1, &MemoryBudget::AMPLE).unwrap();
         let ask = |reader, slices: usize| {
             let (reply, pending) = Reply::channel();
             let mut left = slices;

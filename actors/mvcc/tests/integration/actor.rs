@@ -10,7 +10,9 @@ use rusd_messages::mvcc::{Apply, CommittedEntry, Defragment, EntryKind};
 use rusd_messages::raft::{Applied, ConfApplied, EnginePersisted};
 use rusd_messages::reader::Read;
 use rusd_messages::watch::{Committed, Compacted, Lagged, WatchDemand};
-use rusd_messages::{Clock, Index, LeaseId, Pending, Port, Probe, Reply, Stop, Term, Tick};
+use rusd_messages::{
+    Clock, Index, LeaseId, MemoryBudget, Pending, Port, Probe, Reply, Stop, Term, Tick,
+};
 use rusd_mvcc::core::batching::BATCH_INTERVAL_MS;
 use rusd_mvcc::{
     CheckpointPolicy, EngineSetup, Links, MvccConfig, PersistPolicy, Ports, Progress, Publications,
@@ -60,6 +62,7 @@ impl World {
         let machine = StateMachine::open(store).unwrap();
         let config = MvccConfig {
             warning_apply: Duration::MAX,
+            auto_defragment: false,
         };
         let setup = EngineSetup {
             engines: engines.into(),
@@ -74,8 +77,6 @@ impl World {
                 kept_bytes: 0,
             },
         };
-        let started = rusd_mvcc::start(system.arbiter(), machine, setup, config).unwrap();
-        let publications = started.publications.clone();
         let demand = Arc::<WatchDemand>::default();
         let (applied, applied_probe) = Port::probe(BOUND);
         let (conf_applied, conf_applied_probe) = Port::probe(BOUND);
@@ -104,8 +105,19 @@ impl World {
             members: vec![members],
             clock: Clock::start(),
             read,
+            raft: Arc::default(),
+            check_memory: || Ok(()),
         };
-        let ports = started.connect(links);
+        let ((mailbox, ports), budget) = (rusd_mvcc::mailbox(), &MemoryBudget::AMPLE);
+        let (publications, _) = rusd_mvcc::start(
+            mailbox,
+            system.arbiter(),
+            (machine, setup),
+            config,
+            budget,
+            links,
+        )
+        .unwrap();
         let world = Self {
             ports,
             publications,

@@ -3,8 +3,8 @@
 
 use rusd_messages::mvcc::EngineWrote;
 use rusd_messages::raft::EnginePersisted;
-use rusd_messages::{Index, Port, Probe, Reply};
-use rusd_mvcc::engine::{EngineReplaced, EngineWriter, Work};
+use rusd_messages::{Index, MemoryBudget, Port, Probe, Reply};
+use rusd_mvcc::engine::{EngineLinks, EngineReplaced, EngineWriter, MemoryCheck, Work};
 use rusd_mvcc::{CheckpointPolicy, EngineSetup, PersistPolicy, Progress, Write};
 use rusd_storage::engine::{EngineDir, EngineKind, EngineOptions, Replacement, Tree, WriteBatch};
 use rusd_storage::{LogPosition, SealedBatch, Sizes};
@@ -40,6 +40,10 @@ impl World {
     }
 
     fn start_with(base: &Path, interval: Option<Duration>) -> Self {
+        Self::checking(base, interval, || Ok(()))
+    }
+
+    fn checking(base: &Path, interval: Option<Duration>, check_memory: MemoryCheck) -> Self {
         let (wrote, wrote_probe) = Port::probe(BOUNDS);
         let (replaced, replaced_probe) = Port::probe(BOUNDS);
         let (persisted, persisted_probe) = Port::probe(BOUNDS);
@@ -56,8 +60,15 @@ impl World {
                 kept_bytes: 0,
             },
         };
+        let links = EngineLinks {
+            raft: Default::default(),
+            check_memory,
+            wrote,
+            replaced,
+            persisted,
+        };
         Self {
-            writer: EngineWriter::spawn(setup, wrote, replaced, persisted).unwrap(),
+            writer: EngineWriter::spawn(setup, false, &MemoryBudget::AMPLE, links).unwrap(),
             index: 0,
             persisted: persisted_probe,
             replaced: replaced_probe,
@@ -289,16 +300,14 @@ fn a_defragmentation_waits_for_the_checkpoint_under_way() {
 fn a_defragmentation_is_aborted_if_memory_runs_short_between_its_pages() {
     static PAGES: AtomicUsize = AtomicUsize::new(0);
     let base = tempfile::tempdir().unwrap();
-    let mut world = World::start_with(base.path(), None);
+    let check_memory = || match PAGES.fetch_add(1, Ordering::Relaxed) {
+        1 => Err("no memory".to_owned()),
+        _ => Ok(()),
+    };
+    let mut world = World::checking(base.path(), None, check_memory);
     for _ in 0..4 {
         world.write(1 << 20, 1);
     }
-    world
-        .writer
-        .check_memory_with(|| match PAGES.fetch_add(1, Ordering::Relaxed) {
-            1 => Err("no memory".to_owned()),
-            _ => Ok(()),
-        });
     let defragment = || {
         let (reply, done) = Reply::channel();
         world.writer.send(Work::Defragment { reply });

@@ -8,7 +8,7 @@ use entries::entry;
 use proptest::prelude::*;
 use rusd_messages::mvcc::CommittedEntry;
 use rusd_messages::watch::WatchDemand;
-use rusd_messages::{Index, Pending, Reply, Term};
+use rusd_messages::{Index, MemoryBudget, Pending, Reply, Term};
 use rusd_mvcc::core::batching::BATCHES_OUT_MAX;
 use rusd_mvcc::{Core, Effect, Write};
 use rusd_proto::ApplyResult;
@@ -84,7 +84,13 @@ fn core_over(engine: &Arc<Memory>, demand: &Arc<WatchDemand>) -> Core {
     let mut store = MvccStore::open(engine.clone(), MvccOptions::default()).unwrap();
     store.enable_bulk_deletes(2);
     let machine = StateMachine::open(store).unwrap();
-    Core::new(machine, Arc::default(), demand.clone())
+    Core::new(
+        machine,
+        Arc::default(),
+        Arc::default(),
+        demand.clone(),
+        &MemoryBudget::AMPLE,
+    )
 }
 
 impl World {
@@ -133,7 +139,7 @@ impl World {
                 reply: Some(reply),
             });
         }
-        self.input(|core, effects| core.apply(entries, |_, _| {}, effects));
+        self.input(|core, effects| _ = core.apply(entries, |_, _| {}, effects));
     }
 
     fn input(&mut self, input: impl FnOnce(&mut Core, &mut Vec<Effect>)) {

@@ -39,11 +39,13 @@ fn with_actor(test: impl FnOnce(World) + Send + 'static) {
         let (report, reports) = Port::probe(10);
         let (send, sends) = Port::probe(10);
         let (fetch, fetches) = Port::probe(10);
-        let ports = rusd_snapshot::start(&arbiter.handle(), raft).connect(Links {
+        let links = Links {
             report,
             send,
             fetch,
-        });
+        };
+        let (mailbox, ports) = rusd_snapshot::mailbox();
+        rusd_snapshot::start(mailbox, &arbiter.handle(), raft, links);
         let world = World {
             ports,
             reports,

@@ -8,9 +8,9 @@ use actix::System;
 use rusd_messages::reader::History;
 use rusd_messages::watch::{
     CloseStream, Committed, Content, FromStream, HistoryPage, Lagged, OpenStream, Response, Seen,
-    SinkLimits, SinkReader, SinkReady, StreamId, StreamRequest, WakeThrough, WatchDemand, sink,
+    SinkLimits, SinkReader, SinkReady, StreamId, StreamRequest, WakeStreams, WatchDemand, sink,
 };
-use rusd_messages::{Port, Probe, Reply, Stop, Tick};
+use rusd_messages::{MemoryBudget, Port, Probe, Reply, Stop, Tick};
 use rusd_proto::etcdserverpb::WatchCreateRequest;
 use rusd_watch::{HistoryRequest, Links, Ports, WatchConfig};
 use std::sync::Arc;
@@ -25,6 +25,7 @@ struct Around {
     ports: Ports,
     demand: Arc<WatchDemand>,
     history: Probe<History>,
+    wakes: Probe<WakeStreams>,
     runtime: tokio::runtime::Runtime,
     system: System,
     thread: Option<std::thread::JoinHandle<()>>,
@@ -47,10 +48,15 @@ impl Around {
             progress_notify_interval: Duration::from_millis(500),
             ring_bytes,
         };
-        let started = rusd_watch::start(system.arbiter(), config);
-        let (history, probe) = Port::probe(1);
-        let demand = started.demand.clone();
-        let ports = started.connect(Links { history });
+        let ((history, probe), (wake, wakes)) = (Port::probe(1), Port::probe(10));
+        let (demand, budget) = (Arc::<WatchDemand>::default(), &MemoryBudget::AMPLE);
+        let links = Links {
+            history,
+            wake,
+            demand: demand.clone(),
+        };
+        let (mailbox, ports) = rusd_watch::mailbox(budget);
+        rusd_watch::start(mailbox, system.arbiter(), config, budget, links);
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .build()
@@ -59,6 +65,7 @@ impl Around {
             ports,
             demand,
             history: probe,
+            wakes,
             runtime,
             system,
             thread: Some(thread),
@@ -303,12 +310,6 @@ fn stopping_ends_every_stream_after_what_it_was_sent() {
 #[test]
 fn many_streams_are_woken_with_one_message() {
     let around = Around::start();
-    let (port, woken) = Port::probe(10);
-    around
-        .ports
-        .wake_through
-        .tell(WakeThrough { port })
-        .unwrap();
     let mut readers: Vec<_> = (1..=3).map(|stream| around.open(stream, ROOMY)).collect();
     for (stream, reader) in (1..).zip(&mut readers) {
         around.create(stream, 0, false);
@@ -318,7 +319,10 @@ fn many_streams_are_woken_with_one_message() {
         assert!(reader.poll_next(&mut context).is_pending());
     }
     around.commit(&mut Store::new());
-    let wake = woken.wait(PATIENCE).expect("the hub wakes the streams");
+    let wake = around
+        .wakes
+        .wait(PATIENCE)
+        .expect("the hub wakes the streams");
     assert_eq!(wake.wakers.len(), 3);
     for reader in &mut readers {
         assert_eq!(around.events(reader).0, ["2:put k"]);

@@ -5,7 +5,7 @@ use crate::consensus::Consensus;
 use crate::{Caller, Rpc};
 use rusd_messages::Port;
 use rusd_messages::cells::simple_tokens::SimpleTokens;
-use rusd_messages::mvcc::{CheckLeases, LeaseKeys};
+use rusd_messages::mvcc::CheckLeases;
 use rusd_proto::EtcdError;
 use rusd_state::auth::{Auth, AuthViews, Rights};
 use rusd_state::lease::Leases;
@@ -19,32 +19,25 @@ pub struct Guard {
     pub(super) issued: Arc<SimpleTokens>,
     /// Signals each change of users or roles, and each sign-out.
     pub(super) changes: watch::Sender<()>,
-    /// None in a guard that belongs to no node. That one fetches and checks every key of a lease.
-    pub(super) check_leases: Option<Port<CheckLeases<Leases>>>,
+    /// The state machine, which checks the keys of leases in place.
+    pub(super) check_leases: Port<CheckLeases<Leases>>,
 }
 
 impl Guard {
     /// Over what the state machine publishes.
-    pub fn new(credentials: Credentials, views: AuthViews, issued: Arc<SimpleTokens>) -> Self {
+    pub fn new(
+        credentials: Credentials,
+        views: AuthViews,
+        issued: Arc<SimpleTokens>,
+        check_leases: Port<CheckLeases<Leases>>,
+        changes: watch::Sender<()>,
+    ) -> Self {
         Self {
             credentials,
             views,
             issued,
-            changes: watch::Sender::default(),
-            check_leases: None,
-        }
-    }
-
-    /// Has the state machine check the keys of leases in place, and wake the calls that must check their access again.
-    pub fn with_state_machine(
-        self,
-        lease_checks: Port<CheckLeases<Leases>>,
-        changes: watch::Sender<()>,
-    ) -> Self {
-        Self {
             changes,
-            check_leases: Some(lease_checks),
-            ..self
+            check_leases,
         }
     }
 }
@@ -76,7 +69,6 @@ handles! {
     Authorizer<'a>(context) {
         consensus: Consensus<'a> = Consensus::of(context),
         guard: &'a Guard = &context.guard,
-        lease_keys: &'a Port<LeaseKeys> = &context.ports.lease_keys,
     }
 }
 

@@ -1,8 +1,8 @@
 //! Whether a caller has access to all keys of a lease (L-04, L-08). Only the state machine knows those keys.
 
 use super::Authorizer;
+use crate::Caller;
 use crate::context::query;
-use crate::{Caller, lease};
 use rusd_messages::LeaseId;
 use rusd_messages::mvcc::CheckLeases;
 use rusd_proto::EtcdError;
@@ -48,13 +48,7 @@ impl Authorizer<'_> {
             Ok(who) if !caller.is_authorized_by_peer() => who,
             verdict => return Ok(verdict.map(drop)),
         };
-        let Some(port) = &self.guard().check_leases else {
-            let mut keys = Vec::new();
-            for id in leases {
-                keys.extend(Box::pin(lease::keys(self.consensus(), self.lease_keys(), *id)).await?);
-            }
-            return Ok(auth.rights(who.identity()).leased(access, &keys));
-        };
+        let port = &self.guard().check_leases;
         for ids in leases.chunks(LEASES_PER_CHECK) {
             let (auth, who, ids) = (auth.clone(), who.clone(), ids.to_vec());
             let check = move |leases: &Leases| {

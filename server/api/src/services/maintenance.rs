@@ -143,6 +143,7 @@ handles! {
         stop_serving_on_defragment: bool = context.stop_serving_on_defragment,
         pin: &'a Port<PinState<Pin>> = &context.ports.pin,
         defragment_port: &'a Port<Defragment> = &context.ports.defragment,
+        budget: &'a MemoryBudget = context.budget,
         digest_port: &'a Port<DigestAt> = &context.ports.digest_at,
     }
 }
@@ -197,7 +198,7 @@ impl Maintenance<'_> {
     }
 
     async fn defragment(self) -> Result<(), EtcdError> {
-        let fits = MemoryUse::now().check_copy(MemoryBudget::of_process());
+        let fits = MemoryUse::now().check_copy(self.budget());
         fits.map_err(EtcdError::Defragment)?;
         let (reply, pending) = Reply::channel();
         let asked = self.defragment_port().send(Defragment { reply });

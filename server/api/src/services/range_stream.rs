@@ -55,11 +55,7 @@ impl Chunks {
     ) -> Self {
         let view = context.views.load();
         let pager = Pager::new(&*view, request, context.limits.max_request_bytes);
-        let pager = pager.within(
-            rusd_messages::MemoryBudget::of_process()
-                .clients
-                .range_chunk as u64,
-        );
+        let pager = pager.within(context.budget.clients.range_chunk as u64);
         Self::from(context.clone(), caller, who, Source::Pager(pager))
     }
 

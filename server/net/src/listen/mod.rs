@@ -293,6 +293,8 @@ pub struct ServeOptions {
     pub connections: Arc<Semaphore>,
     /// Raised after the stop, it closes the connections that still have open calls.
     pub closes: Arc<Flag>,
+    /// The bounds of the buffers of connections and calls.
+    pub budget: &'static MemoryBudget,
 }
 
 /// What serves the requests of one connection.
@@ -371,7 +373,7 @@ pub async fn serve_on<S: ConnectionService>(
             break;
         };
         if let (Some(_), Connection::Tcp(stream)) = (&reserve, &connection) {
-            bound_unsent(stream, MemoryBudget::of_process().clients.socket_unsent);
+            bound_unsent(stream, options.budget.clients.socket_unsent);
         }
         let (guard, serving, tls) = (open.clone(), serving.clone(), tls.clone());
         let permit = match slot {
@@ -495,7 +497,7 @@ fn connection_builder(options: &ServeOptions, executor: Executor) -> auto::Build
         .max_concurrent_streams(options.max_concurrent_streams)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_send_buf_size(MemoryBudget::of_process().clients.call_buffer)
+        .max_send_buf_size(options.budget.clients.call_buffer)
         .max_header_list_size(HEADERS_BYTES_MAX)
         .max_pending_accept_reset_streams(ABANDONED_CALLS_MAX)
         .keep_alive_interval(options.server_ping_interval)

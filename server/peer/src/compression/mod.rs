@@ -76,8 +76,8 @@ impl Window {
         self.0.saturating_sub(5).max(14)
     }
 
-    fn own() -> Self {
-        Self::within(MemoryBudget::of_process().raft.peer_stream)
+    fn own(budget: &MemoryBudget) -> Self {
+        Self::within(budget.raft.peer_stream)
     }
 
     fn of(headers: &HeaderMap) -> Option<Self> {
@@ -101,17 +101,20 @@ impl Window {
 }
 
 /// Adds this member's offer to a request for a stream.
-pub(super) fn offer(request: &mut HeaderMap) {
-    request.insert(WINDOW, Window::own().0.into());
+pub(super) fn offer(request: &mut HeaderMap, budget: &MemoryBudget) {
+    request.insert(WINDOW, Window::own(budget).0.into());
 }
 
 /// The window of a stream that this member has dialled. None if the sender does not compress.
-pub(super) fn agreed(response: &HeaderMap) -> Result<Option<Window>, FrameError> {
+pub(super) fn agreed(
+    response: &HeaderMap,
+    budget: &MemoryBudget,
+) -> Result<Option<Window>, FrameError> {
     let Some(value) = response.get(WINDOW) else {
         return Ok(None);
     };
     hide_traffic();
-    match Window::of(response).filter(|window| *window <= Window::own()) {
+    match Window::of(response).filter(|window| *window <= Window::own(budget)) {
         Some(window) => Ok(Some(window)),
         None => Err(damaged(format!("the window {value:?} was not offered"))),
     }
@@ -134,9 +137,10 @@ impl Prefixes {
         &self,
         request: &HeaderMap,
         response: &mut HeaderMap,
+        budget: &MemoryBudget,
     ) -> Option<Compressor> {
         let offered = Window::of(request).filter(|_| !self.0.is_empty())?;
-        let window = offered.min(Window::own());
+        let window = offered.min(Window::own(budget));
         response.insert(WINDOW, window.0.into());
         hide_traffic();
         Some(Compressor::new(self.clone(), window))
@@ -144,11 +148,15 @@ impl Prefixes {
 
     /// What a stream may have waiting for Raft. Its part of the memory budget also pays for its decoder, and for the
     /// encoder of the stream in the other direction.
-    pub(super) fn waiting_bytes_max(&self, incoming: Option<Window>) -> usize {
-        let outgoing = (!self.0.is_empty()).then(Window::own);
+    pub(super) fn waiting_bytes_max(
+        &self,
+        incoming: Option<Window>,
+        budget: &MemoryBudget,
+    ) -> usize {
+        let outgoing = (!self.0.is_empty()).then(|| Window::own(budget));
         let contexts =
             incoming.map_or(0, Window::decoder_bytes) + outgoing.map_or(0, Window::encoder_bytes);
-        let stream = MemoryBudget::of_process().raft.peer_stream;
+        let stream = budget.raft.peer_stream;
         stream.saturating_sub(contexts).max(WAITING_BYTES_MIN)
     }
 }

@@ -202,7 +202,8 @@ fn the_output_and_the_window_are_bounded() {
 fn a_stream_is_compressed_only_if_both_sides_agree_on_a_window() {
     let naming = |window: &str| HeaderMap::from_iter([(WINDOW, window.parse().unwrap())]);
     let mut own = HeaderMap::new();
-    offer(&mut own);
+    let budget = &MemoryBudget::AMPLE;
+    offer(&mut own, budget);
     for (prefixes, request, expected) in [
         (pods(), own.clone(), Some(Window::MAX)),
         (pods(), naming("16"), Some(Window::MIN)),
@@ -212,11 +213,11 @@ fn a_stream_is_compressed_only_if_both_sides_agree_on_a_window() {
         (Prefixes::default(), own, None),
     ] {
         let mut response = HeaderMap::new();
-        let compressor = prefixes.accept(&request, &mut response);
+        let compressor = prefixes.accept(&request, &mut response, budget);
         assert_eq!(compressor.is_some(), expected.is_some());
-        assert_eq!(agreed(&response), Ok(expected));
+        assert_eq!(agreed(&response, budget), Ok(expected));
     }
-    assert!(agreed(&naming("23")).is_err() && agreed(&naming("zstd")).is_err());
+    assert!(agreed(&naming("23"), budget).is_err() && agreed(&naming("zstd"), budget).is_err());
 }
 
 #[test]

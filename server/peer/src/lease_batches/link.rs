@@ -8,9 +8,9 @@ use futures_util::stream::{self, Stream, StreamExt};
 use http::{Method, StatusCode};
 use http_body::Frame;
 use http_body_util::StreamBody;
+use rusd_messages::MemberId;
 use rusd_messages::cells::capabilities::Capability;
 use rusd_messages::peers::LeaderQuestion;
-use rusd_messages::{MemberId, MemoryBudget};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::LeaseTimeToLiveResponse;
 use std::collections::BTreeMap;
@@ -61,9 +61,11 @@ impl Link {
                 .connections
                 .supports(self.leader, Capability::LeaseBatches)
         {
-            let (sender, queue) = mpsc::channel(queue_max());
+            // More than the questions that have a place.
+            let queue_max = 4 * peers.shared().budget.clients.renewals;
+            let (sender, queue) = mpsc::channel(queue_max);
             (self.queue, self.opened) = (sender, Instant::now());
-            let (chunks, body) = mpsc::channel(queue_max());
+            let (chunks, body) = mpsc::channel(queue_max);
             let outcomes = stream::once(connect(peers.clone(), self.leader, body))
                 .flat_map(stream::iter)
                 .flatten();
@@ -79,11 +81,6 @@ impl Link {
             false => self.queue.try_send(asked).map_err(|it| it.into_inner()),
         }
     }
-}
-
-/// More than the questions that have a place.
-fn queue_max() -> usize {
-    4 * MemoryBudget::of_process().clients.renewals
 }
 
 /// Sends the request, and returns the records of its response.

@@ -17,7 +17,6 @@ use http::{HeaderValue, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use rusd_api::Api;
-use rusd_messages::MemoryBudget;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use wire::{Outcome, Query};
@@ -41,10 +40,11 @@ pub(super) fn serve(
         .lease_link
         .lock()
         .unwrap_or_else(PoisonError::into_inner) = Some(end);
+    let renewals_max = api.context().budget.clients.renewals;
     let frames = wire::read(body, SILENCE_MAX, Query::decode)
         .take_while(move |_| std::future::ready(is_admitted()))
         .map(move |(tag, query)| answer(api.clone(), tag, query))
-        .buffer_unordered(MemoryBudget::of_process().clients.renewals)
+        .buffer_unordered(renewals_max)
         .ready_chunks(BATCH_MAX)
         .map(|records| Ok(Frame::data(records.concat().into())))
         .take_until(ended);

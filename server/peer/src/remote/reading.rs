@@ -40,7 +40,10 @@ impl Remote {
         mut driver: Driver,
     ) -> Result<std::convert::Infallible, StreamEnd> {
         let received = metrics::RECEIVED_BYTES.with_label_values(&[&self.id.to_string()]);
-        let bytes_max = self.reading.compressed.waiting_bytes_max(window);
+        let bytes_max = self
+            .reading
+            .compressed
+            .waiting_bytes_max(window, self.shared.budget);
         let free = Arc::new(Semaphore::new(bytes_max));
         let waiting = Waiting { free, bytes_max };
         let mut incoming =

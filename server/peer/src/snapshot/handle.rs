@@ -4,13 +4,10 @@ use super::fetch::FetchError;
 use actix_rt::{Arbiter, System};
 use rusd_messages::raft::PeerReport;
 use rusd_messages::snapshot::{Failure, Outcome, Progress, StartFetch, StartSend, Step};
-use rusd_messages::{Clock, Delivery, Port, RaftStatus, Reply, Tick, fatal};
-use rusd_snapshot::{Links, Ports, Started};
+use rusd_messages::ticker::StartTicking;
+use rusd_messages::{Clock, Delivery, Port, Reply, fatal};
+use rusd_snapshot::{Links, Ports};
 use std::sync::Arc;
-use std::time::Duration;
-
-/// The tick interval of a standalone actor.
-const TICK: Duration = Duration::from_millis(100);
 
 /// The actor's ports, and the queues on which it starts transfers.
 #[derive(Clone)]
@@ -19,8 +16,6 @@ pub struct Handle {
     pub ports: Ports,
     pub(super) sends: flume::Receiver<Delivery<StartSend>>,
     pub(super) fetches: flume::Receiver<Delivery<StartFetch>>,
-    /// A standalone actor ends when the last clone is dropped.
-    _alive: Option<flume::Sender<()>>,
 }
 
 /// Performs the steps of an incoming transfer, and holds its data.
@@ -29,48 +24,41 @@ pub(super) trait Worker {
 }
 
 impl Handle {
-    /// Links the actor to Raft and to the transport.
-    pub fn connect(actor: Started, report: Port<PeerReport>) -> Self {
+    /// For the actor with these ports. Also returns the actor's links to Raft and to the transport.
+    pub fn new(ports: Ports, report: Port<PeerReport>) -> (Self, Links) {
         let (send, sends) = Port::to_thread("snapshot_start_send", 1);
         let (fetch, fetches) = Port::to_thread("snapshot_start_fetch", 1);
-        let links = Links {
-            report,
-            send,
-            fetch,
-        };
-        Self {
-            ports: actor.connect(links),
+        let handle = Self {
+            ports,
             sends,
             fetches,
-            _alive: None,
-        }
+        };
+        (
+            handle,
+            Links {
+                report,
+                send,
+                fetch,
+            },
+        )
     }
 
-    /// An actor on its own thread, for callers without a node: a rescue, and the public constructors of this module.
-    pub(super) fn standalone(raft: Arc<RaftStatus>, report: Option<Port<PeerReport>>) -> Self {
-        const DOING: &str = "starting the snapshot thread";
-        let report = report.unwrap_or_else(|| Port::to_thread("snapshot_report", 1).0);
-        let ((alive, dropped), (sender, started)) = (flume::bounded(0), flume::bounded(1));
+    /// An actor for a rescue, which precedes the node. Its thread ends when the second result is dropped.
+    pub(super) fn for_rescue() -> (Self, flume::Sender<()>) {
+        let ((mailbox, ports), (alive, dropped)) = (rusd_snapshot::mailbox(), flume::bounded(0));
+        // A rescue sends no snapshot, so there is nothing to report.
+        let (handle, links) = Self::new(ports, Port::to_thread("snapshot_report", 1).0);
         let run = async move {
-            let handle = Self::connect(rusd_snapshot::start(&Arbiter::current(), raft), report);
-            let (tick, clock) = (handle.ports.tick.clone(), Clock::start());
-            let _caller_waits = sender.send(handle);
-            while tokio::time::timeout(TICK, dropped.recv_async())
-                .await
-                .is_err()
-            {
-                let now_ms = clock.now_ms();
-                let _coalesced = tick.tell(Tick { now_ms });
-            }
+            let owner = Arc::default();
+            let mailbox = mailbox.ticking(StartTicking::new(Clock::start(), &owner));
+            rusd_snapshot::start(mailbox, &Arbiter::current(), Arc::default(), links);
+            let _dropped = dropped.recv_async().await;
         };
         let thread = std::thread::Builder::new().name("snapshot".to_owned());
         if let Err(error) = thread.spawn(|| System::new().block_on(run)) {
-            fatal(DOING, &error);
+            fatal("starting the snapshot thread", &error);
         }
-        Self {
-            _alive: Some(alive),
-            ..started.recv().unwrap_or_else(|error| fatal(DOING, &error))
-        }
+        (handle, alive)
     }
 
     /// Reports the outcome of the first step, then performs the steps that the actor names until the transfer ends.

@@ -37,9 +37,7 @@ pub use handle::Handle;
 pub use pins::Pins;
 pub(super) use pins::lineage_response;
 pub use receive::Receiver;
-pub use rescue::rescue_for;
 pub use rescue::{Removed, rescue};
-pub use send::send_all;
 pub use send::serve_sends;
 
 use rusd_state::snapshot::Cursor;

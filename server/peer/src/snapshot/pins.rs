@@ -50,13 +50,8 @@ pub struct Pins {
 }
 
 impl Pins {
-    /// No pins yet, and a snapshot actor of its own to keep them. Call it in a runtime.
-    pub fn start(pin: Port<PinState<Pin>>, read: Port<Read>) -> Arc<Self> {
-        Self::kept_by(Handle::standalone(Arc::default(), None), pin, read)
-    }
-
-    /// The actor decides how long each pin is kept.
-    pub fn kept_by(actor: Handle, pin: Port<PinState<Pin>>, read: Port<Read>) -> Arc<Self> {
+    /// No pins yet. `actor` keeps them. Call it in a runtime.
+    pub fn new(actor: Handle, pin: Port<PinState<Pin>>, read: Port<Read>) -> Arc<Self> {
         let mut pace = tokio::time::interval(PAGE_INTERVAL);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Arc::new(Self {

@@ -30,8 +30,8 @@ use rusd_storage::MvccOptions;
 use rusd_storage::engine::{EngineDir, Rewrite, WriteBatch};
 use std::fs::File;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tracing::{info, warn};
@@ -55,53 +55,36 @@ pub struct Receiver {
     pub store: Arc<Path>,
     /// Who leads, and how far this member is.
     pub raft: Arc<RaftStatus>,
-    /// The first step of an install: Raft decides.
-    pub offer: Port<OfferSnapshot>,
-    /// The second: engine and state machine are switched.
+    /// Once Raft has accepted a state, engine and state machine are switched.
     pub install: Port<InstallState<Rewrite, StateMachine>>,
-    /// The third: Raft resets its log.
+    /// Then Raft resets its log.
     pub installed: Port<SnapshotInstalled>,
-    /// The actor that runs the transfers. By default the receiver starts its own on first use.
-    pub running: Running,
-}
-
-/// See [`Receiver::running`].
-#[derive(Default)]
-pub struct Running {
-    actor: OnceLock<Handle>,
+    /// The actor that runs the transfers.
+    pub actor: Handle,
     /// A transfer of a file has begun and has not verified. The next one takes records: they need less room, outlast a
     /// defragmentation of their sender, and make it find its own damage.
-    distrusts_files: AtomicBool,
+    pub distrusts_files: AtomicBool,
 }
 
 impl Receiver {
-    /// Performs the incoming transfers of `actor`, in a task of the current runtime.
-    pub fn serve(self: &Arc<Self>, actor: impl FnOnce() -> Handle) -> &Handle {
-        self.running.actor.get_or_init(|| {
-            let actor = actor();
-            let (receiver, fetches) = (Arc::downgrade(self), actor.fetches.clone());
-            tokio::spawn(async move {
-                while let Ok(start) = fetches.recv_async().await
-                    && let Some(receiver) = receiver.upgrade()
-                {
-                    let start = start.open();
-                    let _logged =
-                        counted(&receiver, start.from, receiver.clone().fetch(start)).await;
-                }
-            });
-            actor
-        })
-    }
-
-    fn actor(self: &Arc<Self>) -> &Handle {
-        self.serve(|| Handle::standalone(self.raft.clone(), None))
+    /// Performs the incoming transfers of the actor, in a task of the current runtime.
+    pub fn serve(self: &Arc<Self>) {
+        let (receiver, fetches) = (Arc::downgrade(self), self.actor.fetches.clone());
+        tokio::spawn(async move {
+            while let Ok(start) = fetches.recv_async().await
+                && let Some(receiver) = receiver.upgrade()
+            {
+                let start = start.open();
+                let _logged = counted(&receiver, start.from, receiver.clone().fetch(start)).await;
+            }
+        });
     }
 
     /// Answers a leader whose log begins after `index`.
     pub(crate) async fn catch_up(self: &Arc<Self>, from: MemberId, index: &str) -> Answer {
         let least = Index(index.parse().map_err(|_| handshake::BAD_PATH)?);
         let request = |reply| CatchUp { from, least, reply };
-        let status = try_ask(&self.actor().ports.catch_up, request).await;
+        let status = try_ask(&self.actor.ports.catch_up, request).await;
         Ok(match status.ok_or(BUSY)? {
             CatchUpStatus::NotLeader => return Err(NOT_LEADER),
             CatchUpStatus::InProgress => text(StatusCode::ACCEPTED, String::new()),
@@ -113,7 +96,7 @@ impl Receiver {
     async fn fetch(self: Arc<Self>, start: StartFetch) -> Result<(), Failure> {
         let mut incoming = Incoming::new(self.clone(), start.from);
         let first = incoming.fetch_first(start.least).await;
-        self.actor().run(incoming, first).await
+        self.actor.run(incoming, first).await
     }
 
     /// Takes what a leader of etcd pushes. It is answered after the install, as it keeps its log until then (PP-26).
@@ -130,7 +113,7 @@ impl Receiver {
         let (before_restart, restarting) = oneshot::channel();
         // In its own task, so that an accepted transfer runs to its end when the sender disconnects.
         let transfer = tokio::spawn(async move {
-            let actor = receiver.actor();
+            let actor = &receiver.actor;
             let request = |reply| AcceptImage { from, reply };
             match try_ask(&actor.ports.accept_image, request).await {
                 Some(Ok(())) => {}
@@ -195,16 +178,18 @@ impl Incoming {
         let url = url.ok_or(DialError::NoAddress)?;
         let mut source = Source::new(url, &peers.shared().identity, self.from);
         let Receiver {
-            engines, running, ..
+            engines,
+            distrusts_files,
+            ..
         } = &*self.receiver;
-        let takes_file = !running.distrusts_files.load(Ordering::Relaxed);
+        let takes_file = !distrusts_files.load(Ordering::Relaxed);
         let first = match engines.options().kind.file_format().filter(|_| takes_file) {
             None => source.begin(least).await?,
             Some(format) => match source.begin_any(least, format).await? {
                 First::Records(first) => first,
                 First::File(first) => {
                     self.lineage = source.lineage().await?;
-                    running.distrusts_files.store(true, Ordering::Relaxed);
+                    distrusts_files.store(true, Ordering::Relaxed);
                     let file = FilePages::new(source, &first, format, engines.clone()).await?;
                     return Ok(self.file.insert(file).fetched(Ok(first)));
                 }
@@ -263,7 +248,7 @@ impl Incoming {
                     .await
             }
         };
-        let distrusts_files = &self.receiver.running.distrusts_files;
+        let distrusts_files = &self.receiver.distrusts_files;
         machine.inspect(|_| distrusts_files.store(false, Ordering::Relaxed))
     }
 
@@ -311,10 +296,8 @@ impl Incoming {
             reply,
         };
         let source = Box::new(std::mem::take(&mut self.lineage));
-        match &self.receiver.peers.vetting().inputs {
-            Some(inputs) => ask(inputs, |reply| PeerInput::Snapshot(offer(reply), source)).await,
-            None => ask(&self.receiver.offer, offer).await,
-        }
+        let inputs = &self.receiver.peers.vetting().inputs;
+        ask(inputs, |reply| PeerInput::Snapshot(offer(reply), source)).await
     }
 }
 

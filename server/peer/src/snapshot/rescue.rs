@@ -14,7 +14,6 @@ use rusd_messages::{Index, MemberId, Term, fatal};
 use rusd_proto::raftpb::SnapshotMetadata;
 use rusd_settings::EtcdUrl;
 use rusd_storage::engine::Replacement;
-use std::sync::Arc;
 use tracing::warn;
 
 /// There is nothing to rescue.
@@ -24,22 +23,17 @@ use tracing::warn;
 )]
 pub struct Removed;
 
-/// Asks one member after the other until the damaged store is replaced.
-pub async fn rescue(identity: &Identity, damaged: &Damaged) -> Result<(), Removed> {
-    rescue_for(identity, damaged, &|_, _, _| true).await
-}
-
 /// Stores the lineage of a state. False if that state provably lacks an entry that this member has committed.
 type Adopt<'a> = &'a (dyn Fn(&Lineage, Index, Term) -> bool + Sync);
 
-/// As [`rescue`], but takes only a state that `adopt` accepts.
-pub async fn rescue_for(
+/// Asks one member after the other until the damaged store is replaced by a state that `adopt` accepts.
+pub async fn rescue(
     identity: &Identity,
     damaged: &Damaged,
     adopt: Adopt<'_>,
 ) -> Result<(), Removed> {
     warn!(damage = %damaged.reason, "fetching a snapshot from another member to replace the local storage");
-    let actor = Handle::standalone(Arc::default(), None);
+    let (actor, _running) = Handle::for_rescue();
     let (sources, takes_etcd) = (damaged.others.len(), identity.takes_etcd);
     loop {
         let request = |reply| Rescue {

@@ -9,38 +9,21 @@ use crate::metrics::{self, Transfer};
 use crate::peers::Peers;
 use bytes::Bytes;
 use http::{Method, StatusCode};
-use rusd_messages::Delivery;
 use rusd_messages::peers::SendSnapshot;
 use rusd_messages::snapshot::{Attempt, Attempted, StartSend};
 use std::sync::Arc;
 use tracing::{info, warn};
 
-/// Sends the requested snapshots, several at a time, with a snapshot actor of its own.
-pub async fn send_all(
-    peers: Arc<Peers>,
-    pins: Arc<Pins>,
-    wanted: flume::Receiver<Delivery<SendSnapshot>>,
-) {
-    let actor = Handle::standalone(Arc::default(), Some(peers.shared().report.clone()));
-    while let Ok(wanted) = wanted.recv_async().await
-        && actor.ports.send.deliver(wanted.open()).is_ok()
-        && start_next(&peers, &pins, &actor).await
-    {}
-}
-
 /// Performs the outgoing transfers of an actor until it stops.
 pub async fn serve_sends(peers: Arc<Peers>, pins: Arc<Pins>, actor: Handle) {
-    while start_next(&peers, &pins, &actor).await {}
-}
-
-/// Spawns the actor's next transfer; false if the actor has stopped.
-async fn start_next(peers: &Arc<Peers>, pins: &Arc<Pins>, actor: &Handle) -> bool {
-    let Ok(start) = actor.sends.recv_async().await else {
-        return false;
-    };
-    let transfer = send(peers.clone(), pins.clone(), actor.clone(), start.open());
-    tokio::spawn(transfer);
-    true
+    while let Ok(start) = actor.sends.recv_async().await {
+        tokio::spawn(send(
+            peers.clone(),
+            pins.clone(),
+            actor.clone(),
+            start.open(),
+        ));
+    }
 }
 
 async fn send(peers: Arc<Peers>, pins: Arc<Pins>, actor: Handle, start: StartSend) {

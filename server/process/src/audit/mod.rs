@@ -59,10 +59,9 @@ pub struct Entry<'a> {
 }
 
 /// Opens the audit log of the process.
-pub fn init(config: &Audit) -> io::Result<()> {
+pub fn init(config: &Audit, budget: &MemoryBudget) -> io::Result<()> {
     LazyLock::force(&DROPPED);
-    let room_bytes = MemoryBudget::of_process().clients.audit;
-    let _set_once = LOG.set(AuditLog::open(config, room_bytes)?);
+    let _set_once = LOG.set(AuditLog::open(config, budget.clients.audit)?);
     Ok(())
 }
 

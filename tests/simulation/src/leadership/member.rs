@@ -100,6 +100,7 @@ impl Member {
             election_timeout_ms: ELECTION_MS,
             request_timeout_ms: config.request_timeout_ms(),
             checkpoint_interval_ms: None,
+            passes_times: true,
         };
         let mut raft =
             Core::for_server(config, log.open(), status.clone(), vetting, false, 0).unwrap();

@@ -36,6 +36,7 @@ impl Lease {
             election_timeout_ms: ELECTION_MS,
             request_timeout_ms: REQUEST_TIMEOUT_MS,
             checkpoint_interval_ms: host.settings.lease_checkpoint_ms,
+            passes_times: true,
         };
         Self {
             timer: LeaseTimer::new(config, live.clone()),

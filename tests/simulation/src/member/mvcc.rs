@@ -11,7 +11,7 @@ use rusd_messages::cells::simple_tokens::SimpleTokens;
 use rusd_messages::lease::LeasesChanged;
 use rusd_messages::mvcc::{CommittedEntry, EntryKind};
 use rusd_messages::watch::WatchDemand;
-use rusd_messages::{LiveLeases, Reply};
+use rusd_messages::{LiveLeases, MemoryBudget, Reply};
 use rusd_model::Model;
 use rusd_mvcc::{Core, Effect};
 use rusd_proto::etcdserverpb::InternalRaftRequest;
@@ -38,7 +38,13 @@ impl Mvcc {
     ) -> Self {
         Self {
             shown: machine.views().load(),
-            core: Core::new(machine, leases.clone(), demand.clone()).sharing_tokens(tokens),
+            core: Core::new(
+                machine,
+                leases.clone(),
+                tokens,
+                demand.clone(),
+                &MemoryBudget::AMPLE,
+            ),
             committed_queued: 0,
             lagged_queued: 0,
             revisions_queued: 0,

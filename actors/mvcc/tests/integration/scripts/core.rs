@@ -19,7 +19,7 @@ use goldenscript::{Command, Context};
 use rusd_messages::lease::LeaseChange;
 use rusd_messages::mvcc::CommittedEntry;
 use rusd_messages::watch::WatchDemand;
-use rusd_messages::{Index, LeaseId, LiveLeases, Pending, Reply, Term};
+use rusd_messages::{Index, LeaseId, LiveLeases, MemoryBudget, Pending, Reply, Term};
 use rusd_mvcc::{Core, Effect, Write as EngineWrite};
 use rusd_proto::{ApplyReply, ApplyResult};
 use rusd_state::StateMachine;
@@ -53,7 +53,13 @@ pub struct Runner {
 fn core_over(engine: &Arc<Memory>, leases: &Arc<LiveLeases>, demand: &Arc<WatchDemand>) -> Core {
     let store = MvccStore::open(engine.clone(), MvccOptions::default()).unwrap();
     let machine = StateMachine::open(store).unwrap();
-    Core::new(machine, leases.clone(), demand.clone())
+    Core::new(
+        machine,
+        leases.clone(),
+        Arc::default(),
+        demand.clone(),
+        &MemoryBudget::AMPLE,
+    )
 }
 
 impl Runner {
@@ -259,7 +265,9 @@ impl goldenscript::Runner for Runner {
                 self.core = Core::new(
                     StateMachine::open(store)?,
                     self.live_leases.clone(),
+                    Arc::default(),
                     self.demand.clone(),
+                    &MemoryBudget::AMPLE,
                 );
             }
             "span" => writeln!(output, "{:?}", self.demand.span(number(0) as i64))?,

@@ -31,7 +31,10 @@ async fn renewals_are_confirmed_together_and_answered_in_order() {
     let renewed = world.api.lease_keep_alive(&caller(), requests).await;
     let mut renewed = renewed.unwrap().map(|it| it.map(|it| (it.id, it.ttl)));
     assert_eq!(ready(&mut renewed).await, []);
-    let [first, second, third] = world.read_index.all().try_into().unwrap();
+    let [first, second, third] =
+        Vec::from_iter(world.urgent_read_index.all().into_iter().map(|it| it.read))
+            .try_into()
+            .unwrap();
     second.reply.send(Ok(Index(0)));
     assert_eq!(ready(&mut renewed).await, []);
     first.reply.send(Ok(Index(0)));

@@ -21,22 +21,19 @@ use crate::{Answers, Api, Caller, ClientKey, Context, Rpc};
 use futures_core::Stream;
 use futures_util::stream::{BoxStream, StreamExt, TryStreamExt, unfold};
 use permit::{Permit, Ranges, may_watch};
-use rusd_messages::Port;
 use rusd_messages::watch::{
-    Credits, FromStream, OpenStream, Seen, SinkLimits, StreamId, StreamRequest, WakeStreams,
-    WakeThrough, WatchRefusal, part_of_one, pieces, sink,
+    Credits, FromStream, OpenStream, Seen, SinkLimits, StreamId, StreamRequest, WatchRefusal,
+    part_of_one, pieces, sink,
 };
 use rusd_proto::etcdserverpb::watch_request::RequestUnion;
 use rusd_proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use rusd_proto::{Code, EtcdError};
 use rusd_storage::{ReadAt, Views};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 use tokio::sync::Semaphore;
 
-/// Never the bound in force: each stream is in at most one message.
-const WAKE_QUEUE: usize = 1024;
 /// The requests of one stream that are checked at a time. A request counts once for each KiB.
 const CHECKS_MAX: usize = 16;
 
@@ -46,8 +43,6 @@ pub(crate) struct Streams {
     next: AtomicU64,
     /// Each open one holds a clone.
     open: Arc<()>,
-    /// Set once the hub wakes its streams through this runtime.
-    wakes: OnceLock<()>,
     ranges: Arc<Ranges>,
 }
 
@@ -86,13 +81,15 @@ impl Api {
         let watches = Watches::of(context);
         watches.consensus().check_serving()?;
         let hub = watches.hub();
-        self.streams
-            .wakes
-            .get_or_init(|| wake_streams_from_here(&hub.wake_through));
+        wake_streams_from_here(hub);
         let stream = StreamId(self.streams.next.fetch_add(1, Ordering::Relaxed));
         let open = self.streams.open.clone();
         let limits = SinkLimits {
-            bytes: part_of_one(hub.sink_limits.bytes, Arc::strong_count(&open)),
+            bytes: part_of_one(
+                context.budget.clients.unread_events,
+                hub.sink_limits.bytes,
+                Arc::strong_count(&open),
+            ),
             ..hub.sink_limits
         };
         let (sink, reader, credits) = sink(limits);
@@ -131,19 +128,15 @@ impl Api {
 
 /// Lets the hub wake many streams with one message: woken here, they are next to each other in the run
 /// queue, and what they have to say on one connection is written together.
-fn wake_streams_from_here(wake_through: &Port<WakeThrough>) {
-    let (port, queue) = Port::<WakeStreams>::to_thread("watch_wake", WAKE_QUEUE);
+fn wake_streams_from_here(hub: &WatchPorts) {
+    let Some(queue) = hub.wakes.lock().ok().and_then(|mut it| it.take()) else {
+        return;
+    };
     tokio::spawn(async move {
         while let Ok(wake) = queue.recv_async().await {
             wake.open().wakers.into_iter().for_each(Waker::wake);
         }
     });
-    if let Err(refused) = wake_through.tell(WakeThrough { port }) {
-        tracing::debug!(
-            ?refused,
-            "failed to enable batched wake-ups of watch streams"
-        );
-    }
 }
 
 /// Resolves to the reason when the stream is to end before its client goes away.

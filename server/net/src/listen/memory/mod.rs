@@ -13,7 +13,7 @@
 //! connection has its part, so that one client alone does not shut out others. Several can: one that moves nothing
 //! while others wait for what it holds is disconnected ([`Share::stalled`]).
 //!
-//! The sizes of the pools come from the [`MemoryBudget`].
+//! The sizes of the pools come from the [`ClientBudget`].
 
 mod pool;
 mod receiving;
@@ -25,7 +25,7 @@ pub use receiving::Receiving;
 pub use sending::{Reserved, Sending};
 
 use pool::{Limits, Part, Pool};
-use rusd_messages::{ClientBudget, MemoryBudget, Overload};
+use rusd_messages::{ClientBudget, Overload};
 use rusd_process::{MemoryUse, Pressure};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -100,14 +100,9 @@ pub struct Memory {
     calls_max: usize,
 }
 
-impl Default for Memory {
-    fn default() -> Self {
-        Self::within(&MemoryBudget::of_process().clients)
-    }
-}
-
 impl Memory {
-    fn within(budget: &ClientBudget) -> Self {
+    /// Empty pools of these sizes.
+    pub fn new(budget: &ClientBudget) -> Self {
         Self {
             requests: Pool::new("requests", requests(budget)),
             replies: Pool::new("replies", replies(budget)),
@@ -300,6 +295,7 @@ mod tests {
     use http::Response;
     use http_body::Frame;
     use http_body_util::{BodyExt, StreamBody};
+    use rusd_messages::MemoryBudget;
     use std::convert::Infallible;
     use tokio::time::Instant;
 
@@ -326,7 +322,7 @@ mod tests {
 
     #[tokio::test]
     async fn p6_open_calls_are_bounded() {
-        let share = Arc::<Memory>::default().share();
+        let share = Arc::new(Memory::new(&MemoryBudget::AMPLE.clients)).share();
         let calls: Vec<_> = (0..CALLS_MAX).map(|_| share.call().unwrap()).collect();
         assert_eq!(share.call().unwrap_err(), Full);
         drop(calls);
@@ -336,7 +332,7 @@ mod tests {
     #[tokio::test]
     async fn p6_a_flood_of_calls_leaves_some_for_other_connections() {
         let budget = MemoryBudget::of(rusd_messages::MemoryLimit::of_bytes(256 << 20));
-        let memory = Arc::new(Memory::within(&budget.clients));
+        let memory = Arc::new(Memory::new(&budget.clients));
         let open_all = || {
             let share = memory.share();
             std::iter::from_fn(|| share.call().ok()).collect::<Vec<_>>()
@@ -347,7 +343,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn p6_a_large_message_waits_for_room_and_holds_it_until_the_call_is_over() {
-        let share = Arc::<Memory>::default().share();
+        let share = Arc::new(Memory::new(&MemoryBudget::AMPLE.clients)).share();
         let receive = |bytes| {
             let call = share.call().unwrap();
             (
@@ -377,7 +373,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn p6_a_reply_is_counted_until_it_is_written_and_refused_without_room() {
-        let share = Arc::<Memory>::default().share();
+        let share = Arc::new(Memory::new(&MemoryBudget::AMPLE.clients)).share();
         let reply = |is_stream| {
             let reply = Response::new(frames(vec![vec![1; MIB].into()]));
             Sending::response(reply, share.call().unwrap(), is_stream).into_body()
@@ -404,7 +400,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn p6_a_message_of_a_stream_waits_for_memory_and_holds_it_until_it_is_written() {
-        let share = Arc::<Memory>::default().share();
+        let share = Arc::new(Memory::new(&MemoryBudget::AMPLE.clients)).share();
         let call = share.call().unwrap();
         let all = share.reserve(REPLIES.part_bytes).await.unwrap();
         let mut room = Box::pin(call.clone().make_room(MIB));
@@ -428,7 +424,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn p6_who_holds_up_others_and_moves_nothing_is_to_be_disconnected() {
-        let memory = Arc::<Memory>::default();
+        let memory = Arc::new(Memory::new(&MemoryBudget::AMPLE.clients));
         let holder = |_| {
             let memory = memory.clone();
             async move {

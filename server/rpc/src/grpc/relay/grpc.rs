@@ -1,6 +1,6 @@
 //! A relayed gRPC call at both members: as it arrives from the client, and as it arrives from the tunnel.
 
-use super::tunnel::{AUTHORIZE, REVISION, prefixed, revision, window_bytes};
+use super::tunnel::{AUTHORIZE, REVISION, prefixed, revision};
 use super::{Link, Requests, Responses};
 use crate::grpc::metadata::Metadata;
 use crate::grpc::status::{error, status};
@@ -50,6 +50,7 @@ impl Connection {
                 responses,
                 share: call.share().clone(),
                 kind: rpc.kind(),
+                window_bytes: self.grpc.api.context().budget.clients.call_buffer,
                 reserved: None,
                 is_inside_message: false,
             },
@@ -143,6 +144,7 @@ struct Forwarding {
     responses: Responses,
     share: Arc<Share>,
     kind: CallType,
+    window_bytes: usize,
     /// The memory of the current message, if that is large.
     reserved: Option<Reserved>,
     /// The client has a part of a message.
@@ -189,7 +191,7 @@ impl Forwarding {
         };
         let rest_bytes = self.responses.rest_bytes();
         // The tunnel's window, and the queue to the client.
-        let buffered = start.len() + rest_bytes.min(2 * window_bytes());
+        let buffered = start.len() + rest_bytes.min(2 * self.window_bytes);
         self.reserved = match self.kind {
             _ if rest_bytes == 0 => None,
             CallType::Unary => {

@@ -15,8 +15,8 @@ use rusd_api::dial::Purpose;
 use rusd_api::relaying::AnyRpc;
 use rusd_api::relaying::core::{Carriage, finds_no_user};
 use rusd_api::{ApiVersion, Caller, Peer, refusal};
+use rusd_messages::MemberId;
 use rusd_messages::watch::SHARED_METADATA;
-use rusd_messages::{MemberId, MemoryBudget};
 use rusd_net::listen::{CONNECTION_WINDOW_BYTES, HEADERS_BYTES_MAX};
 use rusd_proto::EtcdError;
 use std::io;
@@ -70,13 +70,14 @@ impl Tunnel {
             .dialer
             .dial(member, client, relay.floor(), purpose)
             .await?;
+        let window_bytes = context.budget.clients.call_buffer;
         let handshake = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .keep_alive_interval(2 * context.limits.election_timeout)
             .keep_alive_timeout(context.limits.request_timeout)
-            .initial_stream_window_size(u32::try_from(window_bytes()).ok())
+            .initial_stream_window_size(u32::try_from(window_bytes).ok())
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .max_send_buf_size(window_bytes())
+            .max_send_buf_size(window_bytes)
             .max_header_list_size(HEADERS_BYTES_MAX)
             .handshake(TokioIo::new(io));
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
@@ -179,11 +180,6 @@ impl Tunnel {
         }
         Err(failure)
     }
-}
-
-/// What a relayed call buffers in each direction.
-pub(super) fn window_bytes() -> usize {
-    MemoryBudget::of_process().clients.call_buffer
 }
 
 /// The value of [`REVISION`], or 0.

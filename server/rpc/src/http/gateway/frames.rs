@@ -100,7 +100,10 @@ mod tests {
     const PONG: OpCode = OpCode::Control(Control::Pong);
 
     fn frames<W: AsyncWrite + Unpin>(io: W) -> Frames<W> {
-        Frames::new(io, Arc::<Memory>::default().share())
+        Frames::new(
+            io,
+            Arc::new(Memory::new(&rusd_messages::MemoryBudget::AMPLE.clients)).share(),
+        )
     }
 
     #[tokio::test]

@@ -90,7 +90,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn p6_only_a_large_message_needs_memory_and_holds_it_until_the_socket_closes() {
-        let memory = Arc::<Memory>::default();
+        let memory = Arc::new(Memory::new(&rusd_messages::MemoryBudget::AMPLE.clients));
         // Each socket takes the whole pool.
         let socket = || {
             Metered::new(
