@@ -25,7 +25,6 @@ use futures_util::future::{Either, FutureExt, OptionFuture, join, select};
 use launch::{Held, membership_error};
 use runtimes::{Runtimes, runtime};
 use rusd_disk::DataDir;
-use rusd_members::participation::LINGER_MS;
 use rusd_messages::MemoryBudget;
 use rusd_net::listen::Placement;
 use rusd_net::tls::Endpoints;
@@ -299,10 +298,11 @@ async fn keep_voting(
     node: &mut Node,
     signal: &mut JoinHandle<io::Result<StopSignal>>,
 ) -> Result<Ended, ServeError> {
+    const LINGER: Duration = Duration::from_secs(1);
     let Either::Right((signal, may_exit)) = select(Box::pin(node.may_exit()), signal).await else {
         return Ok(Ended::Removed);
     };
-    match tokio::time::timeout(Duration::from_millis(LINGER_MS), may_exit).await {
+    match tokio::time::timeout(LINGER, may_exit).await {
         Ok(()) => Ok(Ended::Removed),
         Err(_) => caught(signal).map(Ended::Signal),
     }

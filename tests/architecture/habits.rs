@@ -94,6 +94,7 @@ const TIMERS: &[(&str, usize, &str)] = &[
 const IGNORED: &[(&str, &str, &str)] = &[
     ("tests/cluster/backup.rs", "is not run", "it needs a build of the last release: `.ci/run upgrade`"),
     ("tests/cluster/peer_keys.rs", "is not run", "it needs a build of the last release: `.ci/run upgrade`"),
+    ("tests/cluster/removal.rs", "is not run", "it needs a build of the last release: `.ci/run upgrade`"),
     ("tests/cluster/upgrade.rs", "is not run", "it needs a build of the last release: `.ci/run upgrade`"),
 ];
 

@@ -7,6 +7,7 @@ use super::credential::Credential;
 use super::visit::Visitor;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use rusd_messages::cells::capabilities::Capabilities;
+use rusd_messages::participation::Verdict;
 use rusd_messages::{ClusterId, MemberId};
 use rusd_net::tls::Connector;
 use rusd_proto::Incarnation;
@@ -169,9 +170,13 @@ impl Identity {
         headers
     }
 
-    /// Whether the answer to a request for a stream says that this member was removed from this cluster.
-    pub(super) fn is_removed_by(&self, status: StatusCode, headers: &HeaderMap) -> bool {
-        status == REMOVED.status && cluster(headers) == Some(self.cluster)
+    /// The verdict, if the response to a request for a stream says that this member was removed from this cluster.
+    pub(super) fn removal_in(&self, status: StatusCode, headers: &HeaderMap) -> Option<Verdict> {
+        let is_removed = status == REMOVED.status && cluster(headers) == Some(self.cluster);
+        is_removed.then(|| match has_forced_out(headers) {
+            true => Verdict::ForcedOut,
+            false => Verdict::Removed,
+        })
     }
 
     /// The headers of an answer.

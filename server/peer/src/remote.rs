@@ -405,15 +405,7 @@ impl Remote {
         let status = response.status();
         self.note_response(kind, status, response.headers());
         if status != StatusCode::OK {
-            if self
-                .shared
-                .identity
-                .is_removed_by(status, response.headers())
-            {
-                let verdict = match handshake::has_forced_out(response.headers()) {
-                    true => Verdict::ForcedOut,
-                    false => Verdict::Removed,
-                };
+            if let Some(verdict) = self.shared.identity.removal_in(status, response.headers()) {
                 return Err(StreamEnd::Removed(verdict));
             }
             let cluster = events::cluster_text(response.headers());

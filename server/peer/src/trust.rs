@@ -50,7 +50,9 @@ async fn has_removed_us(
     let request = dial::compose(headers, &url, Method::GET, &path, Bytes::new()).ok()?;
     let response = dial::request(&identity.connector, &url, request, shared.dial_timeout);
     let response = response.await.ok()?;
-    let has_removed_us = identity.is_removed_by(response.status(), response.headers());
+    let has_removed_us = identity
+        .removal_in(response.status(), response.headers())
+        .is_some();
     let is_running = handshake::cluster(response.headers()) == Some(identity.cluster)
         && [StatusCode::OK, handshake::FORCED.status].contains(&response.status());
     if is_running && logged.due("running", 1).is_some() {

@@ -10,8 +10,8 @@
 //!
 //! 1. *Persist*: entries and vote enter the append batch that is collecting; the gate has shown them to raft-rs
 //!    already. One batch is in flight at a time; the next one leaves when it is answered. A ready that only moves the
-//!    commit index is not written: the index is in the next batch, and is a hint anyway. The first commit of a term is written,
-//!    with its leader (`peers.rs`). A removal is an exception to this and to the next two duties: see below.
+//!    commit index is not written: the index is in the next batch, and is a hint anyway. A term's leader is written at
+//!    its first commit (`peers.rs`). A removal is an exception to this and to the next two duties: see below.
 //! 2. *Send*: a leader's messages at once, and all that promise nothing; others only when everything before them is
 //!    persisted.
 //! 3. *Apply*: committed entries queue for the state machine, which gets them in batches as its credits allow.

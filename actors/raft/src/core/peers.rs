@@ -35,7 +35,7 @@ fn needs_to_count(kind: MessageType) -> bool {
 /// The writes that store the leader of a term, each with the last entry that was committed before.
 ///
 /// Two forks can use the same term, and only its leaders then tell them apart. So no later applied state may be stored
-/// before such a write is durable. Otherwise a crash would leave a state that another fork's snapshot replaces unnoticed.
+/// before such a write is durable. Otherwise, after a crash, another fork's snapshot could replace it unnoticed.
 #[derive(Default)]
 pub(super) struct UnstoredLeader {
     pub(super) in_flight: Option<Index>,

@@ -269,7 +269,7 @@ impl World {
         (!leases.is_empty()).then(|| format!("leases {leases:?} do not end"))
     }
 
-    /// None if each member that knows of its removal has exited. It waits in vain if the voters that it knows have left.
+    /// None if each member that knows of its removal has exited. It times out if the voters that it knows have left.
     fn delayed_exit(&self) -> Option<String> {
         let mut processes = self.members.iter().filter_map(|it| it.process.as_ref());
         let removed = processes.find(|it| it.supervision.is_removed)?;

@@ -99,14 +99,14 @@ fn every_promise_is_kept_whatever_happens() {
 /// This is rare. The first seed has it, and the others follow if the simulation has changed.
 #[test]
 fn every_promise_is_kept_with_two_wiped_members() {
-    let likely = (1222..10_000).filter(|seed| has_many_changes(*seed));
+    let likely = (2_239..10_000).filter(|seed| has_many_changes(*seed));
     assert!(happens("members wiped beside a wiped founder", likely));
 }
 
 /// This is rare too.
 #[test]
 fn every_promise_is_kept_after_a_restart_with_assume_no_copy() {
-    let likely = (12_514..100_000).filter(|seed| has_a_fragile_quorum(*seed));
+    let likely = (23_107..100_000).filter(|seed| has_a_fragile_quorum(*seed));
     assert!(happens("restarts with --assume-no-copy", likely));
 }
 
