@@ -110,7 +110,7 @@ const RETIRED: &[&str] = &[
 pub(super) fn apply(settings: &mut Settings, path: &Path, text: &str) -> Result<(), ConfigError> {
     let unreadable = |reason: String| ConfigError::File {
         path: path.to_owned(),
-        reason: super::syntax::explain_yaml(text, reason),
+        reason: reason + super::syntax::FORMATS,
     };
     let document = yaml::read(text).map_err(unreadable)?;
     for oddity in document.oddities {

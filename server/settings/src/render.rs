@@ -15,7 +15,7 @@ const UNITS: &str = "
 | Size | `4096`, `512mb`, `2 GB`, `1.5Gi` | `kB` to `TB` are powers of 1000, and `KiB` to `TiB` of 1024. Any case. \
 The `B` is optional. |
 | Rate | `200`, `10MB/s` | A whole number or a size, with an optional `/s` |
-| Duration | `500ms`, `1.5h`, `1h30m`, `7d` | `ns`, `us`, `ms`, `s`, `m`, `h`, and whole `d` (24 hours) or `w` |
+| Duration | `500ms`, `1.5h`, `1h30m`, `7d` | `ns`, `us`, `ms`, `s`, `m`, `h`, `d` (24 hours) and `w` |
 
 The sizes here are `memory-limit` and the settings that end with `-bytes`. A setting that is described as a number of
 milliseconds, seconds or megabytes takes no unit. In etcd's YAML file, a duration is a number of nanoseconds.

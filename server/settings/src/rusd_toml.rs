@@ -14,7 +14,7 @@ use std::path::Path;
 pub(super) fn apply(settings: &mut Settings, path: &Path, text: &str) -> Result<(), ConfigError> {
     let tables = syntax::read_toml(text).map_err(|reason| ConfigError::File {
         path: path.to_owned(),
-        reason: syntax::explain_toml(text, reason),
+        reason: reason + syntax::FORMATS,
     })?;
     let place = |key: &str| format!("{key} in {}", path.display());
     let unknown = |key: &str, hint: String| ConfigError::UnknownKey {

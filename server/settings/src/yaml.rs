@@ -2,9 +2,13 @@
 //!
 //! A well-kept parser gives the events; what a plain scalar means is Go's library's affair and is said here, since
 //! `yes`, `0x10` and `8_000` mean something else to readers of YAML 1.2. Whether a scalar was quoted decides, too.
+//!
+//! `serde-saphyr` does not replace this file. It reads text such as `yEs` as a boolean, which etcd does not, and it would
+//! add 60,000 lines to the build.
 
 use saphyr_parser::{Event, Parser, ScalarStyle, Tag};
 use std::collections::HashMap;
+use std::ops::RangeInclusive;
 
 /// Values in a document, counting each time that an anchor is referred to: no configuration has as many.
 const NODES_MAX: usize = 10_000;
@@ -33,17 +37,16 @@ pub(super) struct Document {
 /// Reads the first document of a text, which must be a table or empty. An error names its line.
 pub(super) fn read(text: &str) -> Result<Document, String> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    // The parser takes a tab behind a colon for a mistake.
-    let text = text.replace(":\t", ": ");
     let mut reader = Reader {
-        events: Parser::new_from_str(&text),
+        events: Parser::new_from_str(text),
         anchors: HashMap::new(),
         nodes: 0,
         line: 1,
         oddities: Vec::new(),
     };
     let root = reader.root().map_err(|reason| {
-        let hint = odd_space(&text, reader.line).unwrap_or_default();
+        // The parser notices such a space only in a later line.
+        let hint = odd_space(text, 1..=reader.line).unwrap_or_default();
         format!("line {}: {reason}{hint}", reader.line)
     })?;
     if reader.has_another() {
@@ -57,28 +60,23 @@ pub(super) fn read(text: &str) -> Result<Document, String> {
 }
 
 /// A space that YAML takes for a letter. It comes with text that is copied from a web page.
-pub(super) fn is_odd_space(c: char) -> bool {
+fn is_odd_space(c: char) -> bool {
     c.is_whitespace() && !c.is_ascii()
 }
 
-/// Names the last such space up to a line, outside of comments. The parser notices the damage only later.
-fn odd_space(text: &str, last_line: usize) -> Option<String> {
-    let spaces = (1..=last_line)
+/// Names the last such space in these lines, outside of comments, as the end of a syntax error.
+pub(super) fn odd_space(text: &str, lines: RangeInclusive<usize>) -> Option<String> {
+    let numbered = (1..)
         .zip(text.lines())
-        .filter_map(|(number, line)| {
-            let mut content = line.chars().take_while(|c| *c != '#');
-            Some((number, content.find(|c| is_odd_space(*c))?))
-        });
-    let (line, space) = spaces.last()?;
-    Some(odd_space_hint(line, space))
-}
-
-/// The end of a syntax error that such a space has caused.
-pub(super) fn odd_space_hint(line: usize, space: char) -> String {
-    let code = u32::from(space);
-    format!(
+        .filter(|(number, _)| lines.contains(number));
+    let spaces = numbered.filter_map(|(number, line)| {
+        let mut content = line.chars().take_while(|c| *c != '#');
+        Some((number, u32::from(content.find(|c| is_odd_space(*c))?)))
+    });
+    let (line, code) = spaces.last()?;
+    Some(format!(
         "; line {line} has a no-break or other special space (U+{code:04X}): replace it with a plain space"
-    )
+    ))
 }
 
 struct Reader<'a> {
@@ -380,6 +378,23 @@ mod tests {
                 table(&[("k", value)]),
                 "{written}"
             );
+        }
+    }
+
+    #[test]
+    fn f04_a_tab_after_a_colon_separates_and_stays_inside_a_value() {
+        for (written, value) in [
+            ("k: \"a:\tb\"", text("a:\tb")),
+            ("k:\t'a:\tb'", text("a:\tb")),
+            ("k:\t|-\n  a:\tb\n", text("a:\tb")),
+            ("{\"k\":\t\"a:\tb\"}", text("a:\tb")),
+            ("k:\tname", text("name")),
+            ("k:\t\t-1\t# a:\tcomment", Yaml::Int(-1)),
+            ("k:\t\n  - x", Yaml::List(vec![text("x")])),
+            ("k:\t\r\n  x:\t1\r\n", table(&[("x", Yaml::Int(1))])),
+            ("k:\t{x:\t1}", table(&[("x", Yaml::Int(1))])),
+        ] {
+            assert_eq!(root(written), table(&[("k", value)]), "{written:?}");
         }
     }
 

@@ -1,37 +1,13 @@
 //! What this process uses, as Prometheus' own clients show it: read from the system when asked.
+//!
+//! The collector of `prometheus` 0.13 is not used, because it drops the fractions of CPU seconds.
 
+use procfs_core::FromRead;
+use procfs_core::process::Stat;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{Counter, Gauge};
 use std::sync::{Mutex, PoisonError};
-
-/// What `/proc/self/stat` says of a process.
-#[derive(Debug, PartialEq, Eq)]
-struct Stat {
-    /// Of user and system, in ticks.
-    cpu_ticks: u64,
-    threads: u64,
-    /// Since the system was started.
-    start_ticks: u64,
-    virtual_bytes: u64,
-    resident_pages: u64,
-}
-
-impl Stat {
-    /// The fields behind the name of the program, which is in brackets and may hold anything.
-    fn parse(stat: &str) -> Option<Self> {
-        let (_, fields) = stat.rsplit_once(')')?;
-        let fields: Vec<&str> = fields.split_whitespace().collect();
-        let number = |at: usize| fields.get(at)?.parse::<u64>().ok();
-        Some(Self {
-            cpu_ticks: number(11)?.checked_add(number(12)?)?,
-            threads: number(17)?,
-            start_ticks: number(19)?,
-            virtual_bytes: number(20)?,
-            resident_pages: number(21)?,
-        })
-    }
-}
 
 /// CPU, memory, files and start of this process. What the system does not tell is left out.
 pub(super) struct Usage {
@@ -76,23 +52,22 @@ impl Collector for Usage {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let stat = std::fs::read_to_string("/proc/self/stat");
-        let stat = stat.ok().and_then(|stat| Stat::parse(&stat));
+        let stat = Stat::from_file("/proc/self/stat").ok();
         let mut families = Vec::new();
         let ticks = crate::ticks_per_second();
         if let Some(stat) = &stat {
             let _one = self.scrape.lock().unwrap_or_else(PoisonError::into_inner);
-            let new = stat.cpu_ticks as f64 / ticks - self.cpu_seconds.get();
+            let new = (stat.utime + stat.stime) as f64 / ticks - self.cpu_seconds.get();
             self.cpu_seconds.inc_by(new.max(0.0));
             families.extend(self.cpu_seconds.collect());
         }
         let start = stat.as_ref().zip(self.booted);
         let stat = stat.as_ref();
         let values = [
-            stat.map(|s| (s.resident_pages * crate::page_bytes()) as f64),
-            stat.map(|s| s.virtual_bytes as f64),
-            start.map(|(s, booted)| booted as f64 + s.start_ticks as f64 / ticks),
-            stat.map(|s| s.threads as f64),
+            stat.map(|s| (s.rss * crate::page_bytes()) as f64),
+            stat.map(|s| s.vsize as f64),
+            start.map(|(s, booted)| booted as f64 + s.starttime as f64 / ticks),
+            stat.map(|s| s.num_threads as f64),
             crate::open_files().map(|files| files as f64),
             crate::open_files_limit().map(|limit| limit as f64),
         ];
@@ -115,18 +90,19 @@ mod tests {
     fn p_13_a_process_is_read_whatever_its_name_is() {
         let fields = "S 1 1 1 0 -1 4194560 100 0 0 0 12 34 5 6 20 0 26 0 789 4096 7 18446744073709551615 1 1";
         for name in ["rusd", "a b", "x) R 1 2 (y"] {
-            let stat = Stat::parse(&format!("42 ({name}) {fields}"));
-            let expected = Stat {
-                cpu_ticks: 46,
-                threads: 26,
-                start_ticks: 789,
-                virtual_bytes: 4096,
-                resident_pages: 7,
-            };
-            assert_eq!(stat, Some(expected), "{name}");
+            let text = format!("42 ({name}) {fields}{}", " 0".repeat(10));
+            let stat = Stat::from_read(text.as_bytes()).unwrap();
+            let read = (
+                stat.utime + stat.stime,
+                stat.num_threads,
+                stat.starttime,
+                stat.vsize,
+                stat.rss,
+            );
+            assert_eq!(read, (46, 26, 789, 4096, 7), "{name}");
         }
         for damaged in ["", "42 (rusd", "42 (rusd) S 1 2", "42 (rusd) S x"] {
-            assert_eq!(Stat::parse(damaged), None, "{damaged}");
+            assert!(Stat::from_read(damaged.as_bytes()).is_err(), "{damaged}");
         }
     }
 

@@ -5,6 +5,8 @@
 
 use super::{Body, answer, text};
 use http::{Response, StatusCode};
+use procfs_core::FromRead;
+use procfs_core::process::Stat;
 use prost::Message;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -71,16 +73,10 @@ async fn processor(seconds: u64) -> io::Result<Profile> {
 }
 
 /// The name of each thread and the ticks that it has run for, by its id. One that has just ended is left out.
-fn threads() -> io::Result<BTreeMap<u64, (String, u64)>> {
-    /// Fields between the name and the times in user and in kernel mode, by proc(5).
-    const BEFORE_TIMES: usize = 11;
+fn threads() -> io::Result<BTreeMap<i32, (String, u64)>> {
     let threads = fs::read_dir("/proc/self/task")?.filter_map(|task| {
-        let stat = fs::read_to_string(task.ok()?.path().join("stat")).ok()?;
-        let (id, rest) = stat.split_once(" (")?;
-        let (name, fields) = rest.rsplit_once(") ")?;
-        let times = fields.split(' ').skip(BEFORE_TIMES).take(2);
-        let ticks = times.flat_map(str::parse::<u64>).sum();
-        Some((id.parse().ok()?, (name.to_owned(), ticks)))
+        let stat = Stat::from_file(task.ok()?.path().join("stat")).ok()?;
+        Some((stat.pid, (stat.comm, stat.utime + stat.stime)))
     });
     Ok(threads.collect())
 }
