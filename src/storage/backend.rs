@@ -46,7 +46,7 @@ impl Default for BackendConfig {
 /// from the keys of an [`MvccStore`](super::MvccStore).
 pub struct Backend {
     files: rusd_storage::Backend,
-    /// Whether it is open. Each call holds the read lock. A call that replaces or verifies all data holds the write lock.
+    /// Each call holds the read lock. A call that replaces or verifies all data holds the write lock.
     is_open: RwLock<bool>,
     /// Loaded at its first use, because that reads every record.
     history: OnceLock<History>,
@@ -172,8 +172,8 @@ impl Backend {
         Ok(data)
     }
 
-    /// Durably replaces all data with a [`snapshot`](Self::snapshot). Open stores then show the restored keys. A damaged
-    /// snapshot is refused, and changes nothing.
+    /// Durably replaces all data with a [`snapshot`](Self::snapshot). Open stores then show the restored keys.
+    /// A damaged snapshot is refused, and changes nothing.
     pub fn restore(&self, mut data: &[u8]) -> BackendResult<()> {
         let mut is_open = self.is_open.write();
         if !*is_open {
