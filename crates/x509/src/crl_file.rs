@@ -2,8 +2,8 @@
 //!
 //! A skipped list would let revoked clients in. So anything but a list, another PEM block or text is an error.
 //!
-//! The PEM reader of `rustls-pki-types` cannot do this. It silently skips DER, a block that is indented or follows a byte
-//! order mark, and a block that begins on the last line of another.
+//! The PEM reader of `rustls-pki-types` cannot do this. It silently skips DER, a block that is indented or follows a
+//! byte order mark, and a block that begins on the last line of another.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -3,8 +3,8 @@
 //! A well-kept parser gives the events; what a plain scalar means is Go's library's affair and is said here, since
 //! `yes`, `0x10` and `8_000` mean something else to readers of YAML 1.2. Whether a scalar was quoted decides, too.
 //!
-//! `serde-saphyr` does not replace this file. It reads text such as `yEs` as a boolean, which etcd does not, and it would
-//! add 60,000 lines to the build.
+//! `serde-saphyr` does not replace this file. It reads text such as `yEs` as a boolean, which etcd does not.
+//! It would also add 60,000 lines to the build.
 
 use saphyr_parser::{Event, Parser, ScalarStyle, Tag};
 use std::collections::HashMap;
