@@ -1,4 +1,4 @@
-//! Durations in Go's grammar, such as `.5s` and `30m1h`, plus the units `d` and `w`.
+//! Durations in Go's grammar, such as `.5s` and `30m1h`, plus the units `d` and `w`. Spaces may surround a unit.
 //!
 //! The grammar is written out, because etcd accepts forms such as `.5s` that `humantime` and `jiff` refuse.
 
@@ -60,7 +60,7 @@ fn term(text: &str) -> Option<(u128, &str)> {
         .find(|c: char| c == '.' || c.is_ascii_digit())
         .unwrap_or(rest.len());
     let (unit, after) = rest.split_at(unit_end);
-    let scale = UNITS.iter().find(|(name, _)| *name == unit)?.1;
+    let scale = UNITS.iter().find(|(name, _)| *name == unit.trim())?.1;
     let whole_value: u128 = if whole.is_empty() {
         0
     } else {
@@ -92,7 +92,7 @@ mod tests {
     fn the_forms_of_every_program_are_read() {
         for (texts, seconds) in [
             ("0|-0|0s", 0),
-            ("90m|1.5h|+1h30m|30m1h|.5h1.h", 5_400),
+            ("90m|1.5h|+1h30m|30m1h|.5h1.h|1h 30m|90 m|90m ", 5_400),
             ("168h|7d|1w|6d24h|6.5d12h", 604_800),
             ("9999999999h", 9_999_999_999 * 3_600),
         ] {
@@ -100,7 +100,8 @@ mod tests {
                 assert_eq!(duration(text), Ok(Duration::from_secs(seconds)), "{text}");
             }
         }
-        for text in "|-|5|5S|1M|1mo|1y|-1s|-1d|--1s|++1s|1h ago|1h 30m|90 minutes|PT90M|01:30:00|9999999999999999h".split('|') {
+        let refused = "|-|5|5S|1M|1mo|1y|-1s|-1d|--1s|++1s|1h ago|90 minutes|PT90M|01:30:00|9999999999999999h";
+        for text in refused.split('|') {
             assert!(duration(text).is_err(), "{text}");
         }
     }
