@@ -171,7 +171,7 @@ impl Node {
         let monitor = DiskMonitor::start(files, &engines, identity.member, &graph)?;
         let (ends, own) = supervision::start(later, &graph, &threads, &requests, &monitor.budget);
         let handover = graph.ports.leadership.hand_over.clone();
-        graph.start_raft(raft, &threads);
+        graph.start_raft(raft, &threads)?;
         rewrite_if(has_grown, &graph);
         let stops = backup.with_stops(graph.ports.stops());
         let compactor = graph.ports.compactor.configure.clone();
@@ -317,7 +317,7 @@ async fn open_disk(
                     data_dir,
                 )?;
             }
-            let begun = log.bootstrap_with(&bootstrap, inheritance.for_log());
+            let begun = log.bootstrap(&bootstrap, inheritance.for_log());
             begun.map_err(DiskError::from)?;
             (bootstrap.identity, listed)
         }
@@ -395,10 +395,7 @@ fn api(
         learners_max,
     } = parts;
     let (publications, ports, clock) = (graph.publications, graph.ports, graph.clock);
-    let proposer = Proposer::new(
-        ports.raft_deferring.propose.clone(),
-        graph.request_ids.clone(),
-    );
+    let proposer = Proposer::new(ports.raft.propose.clone(), graph.request_ids.clone());
     let context = Context {
         cluster: identity.cluster,
         member: identity.member,
@@ -440,11 +437,11 @@ fn api(
 }
 
 fn api_ports(ports: &graph::Ports, peering: &Peering) -> context::Ports {
-    let (raft, hub) = (ports.raft_deferring.clone(), ports.watch.clone());
+    let (raft, hub) = (ports.raft.clone(), ports.watch.clone());
     let (lease, mvcc) = (ports.lease.clone(), ports.mvcc.clone());
     context::Ports {
         read_index: raft.read_index,
-        urgent_read_index: ports.urgent_reads.clone(),
+        urgent_read_index: raft.urgent_reads,
         propose_change: raft.propose_change,
         is_in_sync: raft.is_in_sync,
         ask_leader: peering.ask_leader.clone(),

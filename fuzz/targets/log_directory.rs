@@ -7,7 +7,7 @@
 use super::{Case, Outcome, Target};
 use raft::{GetEntriesContext, Storage};
 use rusd_messages::lineage::Lineage;
-use rusd_messages::{ClusterId, Index, MemberId};
+use rusd_messages::{ClusterId, Index, MemberId, MemoryBudget};
 use rusd_proto::etcdserverpb::Member;
 use rusd_raft::log::{Append, LogTail, Truncated, Vote, segment};
 use rusd_raft::{Bootstrap, Core, CoreConfig, Identity, Log, LogConfig, LogError, StartError};
@@ -125,7 +125,7 @@ impl Whole {
     fn make() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut log = Log::open(config(dir.path())).unwrap();
-        log.bootstrap(&bootstrap()).unwrap();
+        log.bootstrap(&bootstrap(), Default::default()).unwrap();
         let mut state = State {
             terms: vec![1],
             truncated: Truncated::default(),
@@ -342,9 +342,13 @@ pub fn new_core(applied: Index, log: (LogTail, Lineage)) -> Result<Core, StartEr
         pre_vote: true,
         initial_election_tick_advance: true,
         members: Vec::new(),
-        incarnation: 1,
+        vetting: Default::default(),
         catch_up_entries: 5_000,
         priority_requests: false,
+        inline_append: true,
+        read_lease: false,
+        has_promised: false,
+        budget: MemoryBudget::AMPLE.raft,
     };
-    Core::for_server(config, log, Arc::default(), Default::default(), false, 0)
+    Core::new(config, log, Arc::default(), 0)
 }

@@ -51,7 +51,7 @@ static LOGS: LazyLock<(Vec<u8>, Vec<Case>)> = LazyLock::new(|| {
 
 fn write_log(dir: &Path, appends: u64) {
     let mut log = Log::open(config(dir)).unwrap();
-    log.bootstrap(&bootstrap()).unwrap();
+    log.bootstrap(&bootstrap(), Default::default()).unwrap();
     let mut writer = log.writer();
     for step in 0..appends {
         writer.write(&append(2 + 2 * step, 2, 2)).unwrap();

@@ -27,9 +27,8 @@ use rusd_mvcc::engine::DiskReports;
 use rusd_mvcc::{self as mvcc, Publications, readers};
 use rusd_peer::{LeaseTimesLink, snapshot};
 use rusd_process::{MemoryUse, Pools};
-use rusd_proto::Incarnation;
 use rusd_proto::request::RequestIds;
-use rusd_raft::{self as raft, Core as RaftCore, CoreConfig, RaftConfig};
+use rusd_raft::{self as raft, Core as RaftCore, CoreConfig};
 use rusd_state::StateMachine;
 use rusd_watch::{self as watch, WatchConfig};
 use std::collections::BTreeMap;
@@ -50,12 +49,6 @@ const RESTORE_CHECK_MS: u64 = 1_000;
 pub struct Ports {
     pub auth: rusd_auth::Ports,
     pub raft: raft::Ports,
-    /// The proposals of one actor must stay in order. Those of clients have none, so they use these.
-    pub raft_deferring: raft::Ports,
-    pub peer_inputs: Port<rusd_messages::vetting::PeerInput>,
-    pub urgent_reads: Port<rusd_messages::raft::UrgentReadIndex>,
-    pub rulings: Port<rusd_messages::participation::Ruling>,
-    pub leader_commands: Port<rusd_messages::leadership::LeaderCommand>,
     pub mvcc: mvcc::Ports,
     pub watch: watch::Ports,
     pub lease: lease::Ports,
@@ -97,6 +90,14 @@ pub struct Graph {
     pub outbox: Arc<Outbox>,
 }
 
+/// Raft starts after the backup and the disk monitor.
+pub struct UnstartedRaft {
+    mailbox: Mailbox<raft::Raft>,
+    ports: raft::Ports,
+    core: RaftCore,
+    writer: raft::log::LogWriter,
+}
+
 /// The mailboxes of the actors that start with the graph, and the links that only one of them may keep.
 struct Mailboxes {
     auth: Mailbox<rusd_auth::AuthActor>,
@@ -110,7 +111,7 @@ struct Mailboxes {
 
 impl Ports {
     fn new(
-        raft: &raft::Started,
+        raft: &UnstartedRaft,
         later: &supervision::Unstarted,
         parts: &ActorParts,
         threads: &Threads,
@@ -126,15 +127,11 @@ impl Ports {
         let readers = Pools::for_machine(budget).readers(parts.reader_threads);
         let (lease_times, send_times) =
             LeaseTimesLink::new(lease.1.times.clone(), parts.lease.passes_times);
-        let (handle, snapshot_links) = snapshot::Handle::new(snapshot.1, raft.ports.peer.clone());
+        let (handle, snapshot_links) =
+            snapshot::Handle::new(snapshot.1, raft.ports.peer_inputs.clone());
         let ports = Self {
             auth: auth.1,
             raft: raft.ports.clone(),
-            raft_deferring: raft.deferring_ports(),
-            peer_inputs: raft.peer_inputs(),
-            urgent_reads: raft.urgent_reads(),
-            rulings: raft.rulings(),
-            leader_commands: raft.leader_commands(),
             mvcc: mvcc.1,
             watch: watch.1,
             lease_times,
@@ -168,7 +165,7 @@ impl Ports {
         clock: Clock,
     ) -> mvcc::Links {
         mvcc::Links {
-            applied: self.raft_deferring.applied.clone(),
+            applied: self.raft.applied.clone(),
             conf_applied: self.raft.conf_applied.clone(),
             engine_persisted: self.raft.engine_persisted.clone(),
             committed: self.watch.committed.clone(),
@@ -221,14 +218,12 @@ impl Graph {
         threads: &Threads,
         budget: &'static MemoryBudget,
         marker: &PromiseMarker,
-    ) -> Result<(Self, raft::Started), NodeError> {
-        let (member, incarnation, clock) = (disk.identity.member, disk.incarnation, threads.clock);
+    ) -> Result<(Self, UnstartedRaft), NodeError> {
+        let (member, clock) = (disk.identity.member, threads.clock);
         let (status, connections) = (Arc::<RaftStatus>::default(), Arc::<Connections>::default());
         let checker = checker(parts.checks_ms.clone(), &disk, clock);
-        let configs = raft_configs(parts.raft, member, incarnation, &disk.machine);
-        let start = (parts.vetting, marker, clock.now_ms());
-        let raft = start_raft(configs, disk.log, &status, start, threads)?;
-        raft.observe_peers(connections.clone(), parts.raft.read_lease.then_some(clock));
+        let config = raft_config(&parts, member, &disk.machine, marker, budget);
+        let raft = UnstartedRaft::new(config, disk.log, &status, threads, budget)?;
         let (boxes, ports) = Ports::new(&raft, later, &parts, threads, budget)?;
         let demand = Arc::<WatchDemand>::default();
         let links = ports.mvcc_links(status.clone(), demand.clone(), clock);
@@ -236,7 +231,7 @@ impl Graph {
         let (publications, disk_reports) =
             mvcc::start(boxes.mvcc, &threads.mvcc, store, parts.mvcc, budget, links)?;
         let request_ids = Arc::new(RequestIds::new(member, clock::unix_ms()));
-        let proposer = Proposer::new(ports.raft.propose.clone(), request_ids.clone());
+        let proposer = Proposer::new(ports.raft.propose_in_order.clone(), request_ids.clone());
         let graph = Self {
             credentials: auth.start(
                 boxes.auth,
@@ -267,7 +262,10 @@ impl Graph {
 
     /// For an actor, whose proposals stay in order.
     pub fn proposer(&self) -> Proposer {
-        Proposer::new(self.ports.raft.propose.clone(), self.request_ids.clone())
+        Proposer::new(
+            self.ports.raft.propose_in_order.clone(),
+            self.request_ids.clone(),
+        )
     }
 
     fn start_watch(
@@ -326,16 +324,16 @@ impl Graph {
     ) {
         let links = consistency::Links {
             collect: self.ports.collect.0.clone(),
-            raft: self.ports.rulings.clone(),
+            raft: self.ports.raft.rulings.clone(),
             proposer: self.proposer(),
         };
         consistency::start(mailbox, &threads.timers, checker, links);
     }
 
     /// Raft comes last, as it sets everything in motion.
-    pub fn start_raft(&self, raft: raft::Started, threads: &Threads) {
-        let (ports, ticker) = (&self.ports, raft.ticker());
-        raft.connect(raft::Links {
+    pub fn start_raft(&self, raft: UnstartedRaft, threads: &Threads) -> io::Result<()> {
+        let ports = &self.ports;
+        let links = raft::Links {
             apply: ports.mvcc.apply.clone(),
             role_changed: vec![
                 ports.lease.role.clone(),
@@ -346,8 +344,10 @@ impl Graph {
             ],
             send_snapshot: ports.snapshot.ports.send.clone(),
             outbox: self.outbox.clone(),
-        });
-        let _stopped = ticker.deliver(threads.ticks());
+            clock: self.clock,
+        };
+        let mailbox = (raft.mailbox, &raft.ports);
+        raft::start(mailbox, &threads.raft, raft.core, raft.writer, links)
     }
 }
 
@@ -367,28 +367,33 @@ fn checker(mut intervals_ms: BTreeMap<Check, u64>, disk: &Disk, clock: Clock) ->
     )
 }
 
-fn start_raft(
-    (config, raft_config): (CoreConfig, RaftConfig),
-    log: raft::Log,
-    status: &Arc<RaftStatus>,
-    (vetting, marker, now_ms): (raft::vetting::VettingConfig, &PromiseMarker, u64),
-    threads: &Threads,
-) -> Result<raft::Started, NodeError> {
-    let (writer, lineage) = (
-        log.writer(),
-        log.lineage().map_err(rusd_disk::DiskError::from)?,
-    );
-    let (log, status) = ((log.into_tail(), lineage), status.clone());
-    let core = RaftCore::for_server(config, log, status, vetting, marker.was_left, now_ms)?;
-    Ok(raft::start(&threads.raft, core, writer, raft_config)?)
+impl UnstartedRaft {
+    fn new(
+        config: CoreConfig,
+        log: raft::Log,
+        status: &Arc<RaftStatus>,
+        threads: &Threads,
+        budget: &MemoryBudget,
+    ) -> Result<Self, NodeError> {
+        let (mailbox, ports) = raft::mailbox(budget);
+        let lineage = log.lineage().map_err(rusd_disk::DiskError::from)?;
+        let (writer, log) = (log.writer(), (log.into_tail(), lineage));
+        Ok(Self {
+            mailbox: mailbox.ticking(threads.ticks()),
+            ports,
+            core: RaftCore::new(config, log, status.clone(), threads.clock.now_ms())?,
+            writer,
+        })
+    }
 }
 
-fn raft_configs(
-    parts: RaftParts,
+fn raft_config(
+    parts: &ActorParts,
     member: MemberId,
-    incarnation: Incarnation,
     machine: &StateMachine,
-) -> (CoreConfig, RaftConfig) {
+    marker: &PromiseMarker,
+    budget: &MemoryBudget,
+) -> CoreConfig {
     let RaftParts {
         heartbeat_ms,
         election_ms,
@@ -397,9 +402,9 @@ fn raft_configs(
         catch_up_entries,
         inline_append,
         priority_requests,
-        read_lease: _,
-    } = parts;
-    let config = CoreConfig {
+        read_lease,
+    } = parts.raft;
+    CoreConfig {
         member,
         applied: machine.applied().0,
         members: machine.members().configuration(),
@@ -407,14 +412,12 @@ fn raft_configs(
         election_ms,
         pre_vote,
         initial_election_tick_advance,
-        incarnation: incarnation.mark,
+        vetting: parts.vetting,
         catch_up_entries,
         priority_requests,
-    };
-    let inline_bytes_max = if inline_append {
-        raft::limits::INLINE_BYTES_MAX
-    } else {
-        0
-    };
-    (config, RaftConfig { inline_bytes_max })
+        inline_append,
+        read_lease,
+        has_promised: marker.was_left,
+        budget: budget.raft,
+    }
 }

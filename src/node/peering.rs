@@ -105,7 +105,7 @@ impl Peering {
         let ports = &graph.ports;
         let vetting = Vetting::new(
             graph.status.clone(),
-            ports.peer_inputs.clone(),
+            ports.raft.peer_inputs.clone(),
             &token,
             previous,
         );

@@ -131,7 +131,7 @@ pub fn start(
     };
     let links = members::Links {
         proposer: graph.proposer(),
-        rulings: graph.ports.rulings.clone(),
+        rulings: graph.ports.raft.rulings.clone(),
         poll,
         leadership: graph.ports.leadership.joined.clone(),
         joined: joined.0,
@@ -183,7 +183,7 @@ fn leadership_links(graph: &Graph, notices: Port<Notice>) -> leadership::Links {
         connections: graph.connections.clone(),
         outbox: graph.outbox.clone(),
         transfer: graph.ports.raft.transfer_leader.clone(),
-        commands: graph.ports.leader_commands.clone(),
+        commands: graph.ports.raft.leader_commands.clone(),
         notices,
     }
 }

@@ -8,7 +8,7 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 #[rustfmt::skip]
 const PANICS: &[(&str, &str, &str)] = &[
     ("actors/messages/src/metrics.rs", ".expect", "a name that is registered twice is a bug"),
-    ("actors/raft/src/actor.rs", "panic!", "the state machine's thread has died: its panic is told already"),
+    ("actors/raft/src/actor/effects.rs", "panic!", "the state machine's thread has died: its panic is told already"),
     ("actors/raft/src/log/purge.rs", "panic!", "the thread that purges has died: its panic is told already"),
     ("actors/raft/src/log/writer.rs", "panic!", "the writer's thread has died: its panic is told already"),
     ("crates/store/src/executor/mod.rs", ".expect", "a task or a timer without an executor is a bug"),

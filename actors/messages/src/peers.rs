@@ -6,7 +6,7 @@ use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::{LeaseTimeToLiveResponse, Member};
 
 /// Send a member a snapshot: the log does not have any more what it lacks. What becomes of it is reported by
-/// [`PeerReport`](crate::raft::PeerReport).
+/// [`PeerEvent::SnapshotSent`](crate::raft::PeerEvent::SnapshotSent).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SendSnapshot {
     /// Who needs it.

@@ -1,5 +1,6 @@
 //! What Raft receives.
 
+use crate::cells::capabilities::Capabilities;
 use crate::{Index, MemberId, Reply, RequestId, Term};
 use bytes::Bytes;
 use rusd_proto::conf_change::ConfChange;
@@ -128,35 +129,20 @@ pub struct Step {
     pub room: Option<OwnedSemaphorePermit>,
 }
 
-/// The successor of [`PeerReport`] for a transport. All events of a peer must take the same port, to keep their order.
+/// What has happened to the connections or the snapshot of a peer. Its events keep their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerEvent {
     /// The first stream is established, or the peer has announced other capabilities.
-    Connected,
+    Connected(Capabilities),
     /// The last stream has ended.
     Disconnected,
     /// A message did not reach the peer.
     Unreachable,
     /// Its streams have ended, and it has refused a new connection. Its process seems to have died.
     Refused,
-}
-
-/// How it goes with another member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PeerReport {
-    /// A first connection stands.
-    Connected(MemberId),
-    /// The last one has ended.
-    Disconnected(MemberId),
-    /// A message did not reach it.
-    Unreachable(MemberId),
-    /// It knows this member by data that is not here.
-    KnowsMore(MemberId),
-    /// It has got a snapshot, or has not.
-    Snapshot {
-        /// Who was to get it.
-        member: MemberId,
-        /// Whether it goes on from it, or from something newer.
+    /// The transfer of a snapshot to it has ended.
+    SnapshotSent {
+        /// Whether it continues from that snapshot, or from a newer one.
         arrived: bool,
     },
 }

@@ -148,6 +148,6 @@ pub enum PeerInput {
     Snapshot(OfferSnapshot, Box<Lineage>),
     /// A peer has fetched a snapshot, and needs this member's lineage.
     Lineage(Reply<Lineage>),
-    /// What has happened to the connections with a member.
+    /// What has happened to the connections with a member, or to the snapshot for it.
     Event(MemberId, PeerEvent),
 }

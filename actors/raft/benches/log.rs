@@ -10,12 +10,14 @@ use raft::eraftpb::Entry;
 use rusd_messages::mvcc::{Apply, EntryKind};
 use rusd_messages::participation::Ruling;
 use rusd_messages::raft::{Applied, ConfApplied, Propose};
-use rusd_messages::{ClusterId, Delivery, Index, MemberId, Port, RaftStatus, Reply, RequestId};
+use rusd_messages::{
+    Clock, ClusterId, Delivery, Index, MemberId, MemoryBudget, Port, RaftStatus, Reply, RequestId,
+};
 use rusd_proto::etcdserverpb::{InternalRaftRequest, Member, PutRequest};
 use rusd_proto::{ApplyReply, request};
 use rusd_raft::core::Effect;
 use rusd_raft::log::{Append, Truncated, Vote};
-use rusd_raft::{Bootstrap, Core, CoreConfig, Identity, Links, Log, LogConfig, Ports, RaftConfig};
+use rusd_raft::{Bootstrap, Core, CoreConfig, Identity, Links, Log, LogConfig, Ports};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -35,10 +37,13 @@ fn new_log(dir: &Path) -> Log {
         cluster: ClusterId(1),
         member: MEMBER,
     };
-    log.bootstrap(&Bootstrap {
-        identity,
-        members: vec![member],
-    })
+    log.bootstrap(
+        &Bootstrap {
+            identity,
+            members: vec![member],
+        },
+        Default::default(),
+    )
     .unwrap();
     log
 }
@@ -52,15 +57,19 @@ fn new_core(log: Log) -> Core {
         pre_vote: true,
         initial_election_tick_advance: true,
         members: Vec::new(),
-        incarnation: 1,
+        vetting: Default::default(),
         catch_up_entries: 5_000,
         priority_requests: false,
+        inline_append: true,
+        read_lease: false,
+        has_promised: false,
+        budget: MemoryBudget::AMPLE.raft,
     };
     let (log, status) = (
         (log.into_tail(), Default::default()),
         Arc::new(RaftStatus::default()),
     );
-    let mut core = Core::for_server(config, log, status, Default::default(), false, 0).unwrap();
+    let mut core = Core::new(config, log, status, 0).unwrap();
     core.ruled(Ruling::Admitted);
     core
 }
@@ -244,19 +253,22 @@ fn closed_loop(callers: u64, iterations: u64) -> Duration {
     let writer = log.writer();
     let arbiter = Arbiter::new();
     let (apply, applies) = Port::<Apply>::to_thread("bench_apply", 1 << 20);
-    let started = rusd_raft::start(
-        &arbiter.handle(),
-        new_core(log),
-        writer,
-        RaftConfig::default(),
-    )
-    .unwrap();
-    let ports = started.connect(Links {
+    let (mailbox, ports) = rusd_raft::mailbox(&MemoryBudget::AMPLE);
+    let links = Links {
         apply,
         role_changed: Vec::new(),
         send_snapshot: Port::probe(1).0,
         outbox: Arc::default(),
-    });
+        clock: Clock::start(),
+    };
+    rusd_raft::start(
+        (mailbox, &ports),
+        &arbiter.handle(),
+        new_core(log),
+        writer,
+        links,
+    )
+    .unwrap();
     let machine = apply_all(ports.clone(), applies);
     let next = Arc::new(AtomicU64::new(1));
     // Callers are tasks of one runtime thread, as in a server.

@@ -4,17 +4,40 @@
 //! actix runs after everything that is queued. So whatever arrived while a write was in flight goes into one
 //! batch. A flood would put that off without end, so the core is also driven after so many inputs or bytes.
 
-mod ticking;
-mod transfers;
+pub(crate) mod deferring;
+mod effects;
+mod inbox;
+mod report;
 
 use crate::core::{Core, Effect};
 use crate::limits;
-use crate::report::Report;
-use crate::sending;
-use crate::start::{Connect, RaftConfig, Running};
-use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
-use rusd_messages::fatal;
+use crate::log::LogWriter;
+use crate::log::writer::WriterThread;
+use actix::{Actor, AsyncContext, Context, Handler};
+use deferring::Deferring;
+use report::Report;
+use rusd_messages::cells::outbox::Outbox;
+use rusd_messages::mvcc::Apply;
+use rusd_messages::peers::SendSnapshot;
 use rusd_messages::ticker::{Ticker, Ticking};
+use rusd_messages::{Clock, Port, Reply, RoleChanged};
+use std::sync::Arc;
+use tokio::sync::OwnedSemaphorePermit;
+
+/// The neighbours of Raft.
+#[derive(Clone, Debug)]
+pub struct Links {
+    /// Committed entries, for the state machine.
+    pub apply: Port<Apply>,
+    /// Those who act on leadership: lease timer, compactor, members.
+    pub role_changed: Vec<Port<RoleChanged>>,
+    /// Snapshots for members that the log does not reach.
+    pub send_snapshot: Port<SendSnapshot>,
+    /// Messages for other members.
+    pub outbox: Arc<Outbox>,
+    /// The clock that ticks are made from. Only a member with read leases reads it.
+    pub clock: Clock,
+}
 
 /// Do what the inputs so far have made possible.
 struct Drive;
@@ -23,65 +46,82 @@ impl actix::Message for Drive {
     type Result = ();
 }
 
-/// The actor. See the module.
-pub(crate) struct Raft {
-    ticker: Ticker,
+/// Sends the reply to `Stop` when it is dropped.
+#[derive(Default)]
+struct Stopped(Option<Reply<()>>);
+
+impl Drop for Stopped {
+    fn drop(&mut self) {
+        if let Some(reply) = self.0.take() {
+            reply.send(());
+        }
+    }
+}
+
+/// The Raft actor.
+pub struct Raft {
+    core: Core,
+    links: Links,
+    writer: LogWriter,
     /// None once stopped.
-    running: Option<Running>,
-    connected: Option<Connect>,
+    thread: Option<WriterThread>,
+    deferring: Deferring,
+    ticker: Ticker,
     effects: Vec<Effect>,
     inputs: usize,
     input_bytes: usize,
     inputs_since_yield: usize,
     scheduled: bool,
     report: Report,
-    config: RaftConfig,
     /// The room that received entries take on their connections. While it is withheld, no more of them are read.
-    pub(crate) withheld: Vec<tokio::sync::OwnedSemaphorePermit>,
-    pub(crate) peers: crate::peer_inputs::PeerInputs,
-    pub(crate) transfers: transfers::Transfers,
+    withheld: Vec<OwnedSemaphorePermit>,
+    /// It must be the last field, so that the log's files are closed before the reply.
+    stopped: Stopped,
+}
+
+impl std::fmt::Debug for Raft {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.core.fmt(f)
+    }
 }
 
 impl Actor for Raft {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Context<Self>) {
-        // Every sender keeps its own count; the mailbox must never be what refuses.
-        context.set_mailbox_capacity(limits::PROPOSE_QUEUE);
+        self.drive(context);
     }
 }
 
 impl Raft {
-    pub(crate) fn new(running: Running, config: RaftConfig) -> Self {
+    pub(crate) fn new(
+        core: Core,
+        (writer, thread): (LogWriter, WriterThread),
+        deferring: Deferring,
+        links: Links,
+    ) -> Self {
         Self {
+            core,
+            links,
+            writer,
+            thread: Some(thread),
+            deferring,
             ticker: Ticker::default(),
-            running: Some(running),
-            connected: None,
             effects: Vec::new(),
             inputs: 0,
             input_bytes: 0,
             inputs_since_yield: 0,
             scheduled: false,
             report: Report::default(),
-            config,
             withheld: Vec::new(),
-            peers: Default::default(),
-            transfers: Default::default(),
+            stopped: Stopped::default(),
         }
     }
 
     /// Gives the core an input that counts for `bytes`, and sees to it that the core is driven.
-    pub(crate) fn input(
-        &mut self,
-        bytes: usize,
-        context: &mut Context<Self>,
-        give: impl FnOnce(&mut Core),
-    ) {
-        let Some(running) = &mut self.running else {
-            return;
-        };
-        running.deferring.give(&mut running.core);
-        give(&mut running.core);
+    fn input(&mut self, bytes: usize, context: &mut Context<Self>, give: impl FnOnce(&mut Core)) {
+        self.deferring.give(&mut self.core);
+        give(&mut self.core);
         self.inputs_since_yield += 1;
         if self.inputs_since_yield >= limits::YIELD_INPUTS_MAX {
             self.yield_thread(context);
@@ -106,18 +146,14 @@ impl Raft {
     fn drive(&mut self, context: &mut Context<Self>) {
         self.inputs = 0;
         self.input_bytes = 0;
-        if self.connected.is_none() {
-            return;
-        }
         let mut effects = std::mem::take(&mut self.effects);
-        while let Some(running) = &mut self.running {
-            running.core.drive(&mut effects);
-            if !running.core.is_backlogged() {
+        while self.thread.is_some() {
+            self.core.drive(&mut effects);
+            if !self.core.is_backlogged() {
                 self.withheld.clear();
             }
-            self.report.publish(running.core.counts());
-            let mut has_new_input = running.deferring.update(&mut running.core);
-            sending::join_sends(&mut effects);
+            self.report.publish(self.core.counts());
+            let mut has_new_input = self.deferring.update(&mut self.core);
             for effect in effects.drain(..) {
                 has_new_input |= self.perform(effect, context);
             }
@@ -126,57 +162,6 @@ impl Raft {
             }
         }
         self.effects = effects;
-        self.transfers.reply();
-    }
-
-    /// Performs one effect; true if it was a write that is done already.
-    fn perform(&mut self, effect: Effect, context: &mut Context<Self>) -> bool {
-        let (Some(running), Some(connected)) = (&mut self.running, &self.connected) else {
-            return false;
-        };
-        match effect {
-            Effect::Append(append) => {
-                if running.write(append, &connected.thread, self.config) {
-                    self.yield_thread(context);
-                    return true;
-                }
-            }
-            Effect::Apply(apply) => {
-                if connected.links.apply.deliver(apply).is_err() {
-                    panic!("the state machine stopped before Raft");
-                }
-            }
-            Effect::RoleChanged(changed) => {
-                for port in &connected.links.role_changed {
-                    // Rare, and whoever has stopped already need not know.
-                    let _stopped = port.deliver(changed);
-                }
-            }
-            Effect::LostData(lost) => {
-                let error = running.writer.lost_data(running.core.loss_note(lost));
-                fatal(rusd_messages::Fatal::TAKING_PART, &error)
-            }
-            Effect::Send(messages) => sending::send(messages, &connected.links, &mut running.core),
-            Effect::Stopped(reply) => {
-                let thread = self.connected.take().map(|connected| connected.thread);
-                if let Some(thread) = thread {
-                    thread.stop();
-                }
-                self.running.take().inspect(|it| it.deferring.close());
-                reply.send(());
-                context.stop();
-            }
-        }
-        false
-    }
-}
-
-impl Handler<Connect> for Raft {
-    type Result = ();
-
-    fn handle(&mut self, connect: Connect, context: &mut Context<Self>) {
-        self.connected = Some(connect);
-        self.drive(context);
     }
 }
 

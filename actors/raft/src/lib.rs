@@ -40,27 +40,19 @@
 mod actor;
 pub mod conf_change;
 pub mod core;
-mod deferring;
 mod gate;
-mod inbox;
 pub mod limits;
 pub mod log;
 pub mod metrics;
-mod peer_inputs;
-mod report;
-mod sending;
 mod start;
 pub mod vetting;
 mod wire;
 
 pub use self::core::{Core, CoreConfig, Counts, StartError};
 pub use self::log::{Bootstrap, Identity, Log, LogConfig, LogError, WAY_OUT};
+pub use actor::{Links, Raft};
 pub use gate::{Refusal, Refusals};
-pub use start::{Links, Ports, RaftConfig, Started, start};
+pub use start::{Ports, mailbox, start};
 
 /// The Raft messages between members, for the transport that carries them.
 pub use raft::eraftpb::Message as PeerMessage;
-
-// Paths of release 0f808c7.
-pub use rusd_proto::derived_ids as ids;
-pub use start::{Links as RaftLinks, Ports as RaftPorts};

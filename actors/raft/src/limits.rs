@@ -20,28 +20,15 @@ pub const HELD_BYTES_MAX: usize = AMPLE.held;
 /// Bytes that may be in the log without being committed, so that a leader without a quorum does not fill its memory.
 pub const UNCOMMITTED_BYTES_MAX: usize = AMPLE.uncommitted;
 
-/// One append batch, which becomes one record of the log. Large enough to amortise the sync, small enough that
-/// a segment stays near its target size. A single larger entry passes alone.
-pub const WRITE_BATCH_BYTES_MAX: usize = AMPLE.write_batch;
-
 /// Entries of one append batch.
 pub const WRITE_BATCH_ENTRIES_MAX: usize = 4_096;
 
 /// Entries of one Apply batch: small enough that the state machine turns to other messages often.
 pub const APPLY_BATCH_ENTRIES_MAX: usize = 512;
 
-/// Bytes of one Apply batch. A single larger entry passes alone.
-pub const APPLY_BATCH_BYTES_MAX: usize = AMPLE.apply_batch;
-
 /// Entries handed to the state machine and not yet applied. Below [`APPLY_GAP_MAX`]: the gap is what callers
 /// see as an error, the credit is what bounds the queue.
 pub const APPLY_CREDIT_ENTRIES: usize = 2_048;
-
-/// Bytes handed to the state machine and not yet applied.
-pub const APPLY_CREDIT_BYTES: usize = AMPLE.apply_credit;
-
-/// Committed entries taken from raft-rs and waiting for credit. Beyond this they stay in the log.
-pub const COMMITTED_QUEUE_BYTES_MAX: usize = AMPLE.committed_queue;
 
 /// Bytes of entries that are on disk and applied, yet kept in memory: followers and term look-ups are served
 /// from them without touching a file.
@@ -153,9 +140,6 @@ pub const PURGE_THRESHOLD_BYTES: u64 = 64 << 20;
 /// from collecting messages without end.
 pub const PROPOSE_QUEUE: usize = 16_384;
 
-/// Bytes of proposals in the mailbox, for the same reason.
-pub const PROPOSE_QUEUE_BYTES: usize = AMPLE.propose_queue;
-
 /// Reads in the mailbox.
 pub const READ_INDEX_QUEUE: usize = 16_384;
 
@@ -170,47 +154,3 @@ pub const FORWARDED_CHANGES_MAX: usize = 64;
 
 /// Messages of other members in the mailbox. Their bytes are bounded for each connection.
 pub const STEP_QUEUE: usize = 16_384;
-
-/// The bounds that shrink under a memory limit.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Scaled {
-    pub(crate) held_bytes: usize,
-    pub(crate) uncommitted_bytes: usize,
-    pub(crate) tail_unapplied_bytes: usize,
-    pub(crate) write_batch_bytes: usize,
-    pub(crate) apply_batch_bytes: usize,
-    pub(crate) apply_credit_bytes: usize,
-    pub(crate) committed_queue_bytes: usize,
-    pub(crate) tail_keep_bytes: usize,
-    pub(crate) inflight_messages: usize,
-    pub(crate) unapplied_entries: usize,
-    pub(crate) lag_entries: u64,
-    pub(crate) sending_entries: u64,
-    pub(crate) backup_entries: u64,
-}
-
-impl Scaled {
-    pub(crate) fn new(budget: &RaftBudget) -> Self {
-        Self {
-            held_bytes: budget.held,
-            uncommitted_bytes: budget.uncommitted,
-            tail_unapplied_bytes: budget.tail_unapplied,
-            write_batch_bytes: budget.write_batch,
-            apply_batch_bytes: budget.apply_batch,
-            apply_credit_bytes: budget.apply_credit,
-            committed_queue_bytes: budget.committed_queue,
-            tail_keep_bytes: budget.tail_keep,
-            inflight_messages: budget.inflight_messages,
-            unapplied_entries: budget.unapplied_entries,
-            lag_entries: budget.lag_entries as u64,
-            sending_entries: budget.sending_entries as u64,
-            backup_entries: budget.backup_entries as u64,
-        }
-    }
-}
-
-impl Default for Scaled {
-    fn default() -> Self {
-        Self::new(&AMPLE)
-    }
-}

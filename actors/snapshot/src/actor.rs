@@ -3,11 +3,11 @@
 use crate::{Pins, Receiver, Sender, Timeouts};
 use actix::{Actor, ActorContext, Context};
 use rusd_messages::peers::SendSnapshot;
-use rusd_messages::raft::PeerReport;
 use rusd_messages::snapshot::{
     AcceptImage, Attempted, CatchUp, FindPin, PageRead, Progress, Rescue, StartFetch, StartSend,
 };
 use rusd_messages::ticker::{Ticker, Ticking};
+use rusd_messages::vetting::PeerInput;
 use rusd_messages::{Port, RaftStatus, Stop, receive};
 use rusd_state::snapshot::Pin;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub struct Links {
     /// Raft, for the result of an outgoing transfer.
-    pub report: Port<PeerReport>,
+    pub report: Port<PeerInput>,
     /// The transport, to start an outgoing transfer.
     pub send: Port<StartSend>,
     /// The transport, to start an incoming transfer.
@@ -49,8 +49,8 @@ impl Snapshots {
     }
 
     fn report(&mut self) {
-        for report in self.sender.reports() {
-            let _stopping = self.links.report.deliver(report);
+        for (member, event) in self.sender.reports() {
+            let _stopping = self.links.report.deliver(PeerInput::Event(member, event));
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The snapshot actor decides each step of a snapshot transfer. Transport tasks perform the steps and hold the data.
 //!
 //! ```text
-//!   Raft --SendSnapshot--> sender --StartSend--> task --Attempted--> sender --PeerReport--> Raft
+//!   Raft --SendSnapshot--> sender --StartSend--> task --Attempted--> sender --PeerEvent--> Raft
 //!   peer port --FindPin, PageRead--> pins
 //!   peer port --CatchUp--> receiver --StartFetch--> task <--Progress, Step--> receiver
 //! ```

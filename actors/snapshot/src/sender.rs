@@ -3,7 +3,7 @@
 use crate::timing::{Delayed, RETRY_MS, Timeouts};
 use rusd_messages::MemberId;
 use rusd_messages::peers::SendSnapshot;
-use rusd_messages::raft::PeerReport;
+use rusd_messages::raft::PeerEvent;
 use rusd_messages::snapshot::{Attempt, Attempted, FailureKind, StartSend};
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ pub struct Sender {
     last_id: u64,
     transfers: BTreeMap<u64, Outgoing>,
     /// Results, each with the time at which it is reported.
-    ended: Vec<(u64, PeerReport)>,
+    ended: Vec<(u64, (MemberId, PeerEvent))>,
 }
 
 #[derive(Debug)]
@@ -84,7 +84,7 @@ impl Sender {
             }
         };
         let (member, arrived) = (transfer.member, attempt == Attempt::Arrived);
-        let report = PeerReport::Snapshot { member, arrived };
+        let report = (member, PeerEvent::SnapshotSent { arrived });
         self.ended.push((now_ms + pause_ms, report));
         reply.send(false);
     }
@@ -109,7 +109,7 @@ impl Sender {
     }
 
     /// Takes the reports for Raft that are due. Call it after [`attempted`](Self::attempted) and [`tick`](Self::tick).
-    pub fn reports(&mut self) -> Vec<PeerReport> {
+    pub fn reports(&mut self) -> Vec<(MemberId, PeerEvent)> {
         let due = self
             .ended
             .extract_if(.., |(at_ms, _)| *at_ms <= self.now_ms);

@@ -45,7 +45,16 @@ pub fn open(
         data_dir.is_new && check_is_new(data_dir).is_ok() || restore::is_unstarted(&data_dir.store);
     let compresses = compresses.or(is_first_start.then_some(true));
     let is_whole = |log: &Log| witness::check(log, &data_dir.log, &data_dir.store);
-    checked(Log::open_checked(config, compresses, is_whole)?, data_dir)
+    checked(
+        Log::open_checked(
+            LogConfig {
+                compresses,
+                ..config
+            },
+            is_whole,
+        )?,
+        data_dir,
+    )
 }
 
 pub(super) fn open_with(config: LogConfig, data_dir: &DataDir) -> Result<Log, DiskError> {

@@ -211,7 +211,7 @@ impl MembershipFiles {
         }
         self.mark(owner, false)?;
         let mut log = log::open(config, Some(inheritance.compresses_log), &dir)?;
-        Ok(log.bootstrap_with(start, inheritance.for_log())?)
+        Ok(log.bootstrap(start, inheritance.for_log())?)
     }
 
     /// Moves the data of a removed member aside. It fails until a new member fits beside that, and can be repeated.

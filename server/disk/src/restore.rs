@@ -313,7 +313,7 @@ impl Restoring {
         self.engine().close()?;
         replace_file(&self.dir.store, UNSTARTED, b"").map_err(OfflineError::at(&self.dir.store))?;
         let mut log = Log::open(LogConfig::new(&self.dir.log))?;
-        log.bootstrap(&Bootstrap { identity, members })?;
+        log.bootstrap(&Bootstrap { identity, members }, Default::default())?;
         log.reset(Truncated { index, term })?;
         if let Some(text) = identity::text(&log) {
             let store = &self.dir.store;
@@ -393,10 +393,13 @@ mod tests {
                 member: MemberId(2),
             };
             let mut log = Log::open(LogConfig::new(&wal)).unwrap();
-            log.bootstrap(&Bootstrap {
-                identity,
-                members: Vec::new(),
-            })
+            log.bootstrap(
+                &Bootstrap {
+                    identity,
+                    members: Vec::new(),
+                },
+                Default::default(),
+            )
             .unwrap();
             if has_started {
                 log.begin_incarnation(7).unwrap();

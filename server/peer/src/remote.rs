@@ -80,7 +80,7 @@ impl<'a> Open<'a> {
         let capabilities = handshake::capabilities(headers);
         if remote.shared.connections.announce(remote.id, capabilities) {
             // The peer has restarted as another build, and a stream of its previous process has not timed out yet.
-            remote.tell(PeerEvent::Connected);
+            remote.tell(PeerEvent::Connected(capabilities));
         }
         if *streams == 1 {
             let version = handshake::version_text(headers);
@@ -94,7 +94,7 @@ impl<'a> Open<'a> {
             };
             remote.shared.connections.set(remote.id, Some(connection));
             metrics::connected(remote.shared.identity.member, remote.id, true);
-            remote.tell(PeerEvent::Connected);
+            remote.tell(PeerEvent::Connected(capabilities));
             events::active(remote.id);
         }
         remote

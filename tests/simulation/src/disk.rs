@@ -15,9 +15,6 @@ use rusd_raft::log::{Append, Conf, LogTail, StableEntries, Truncated, Vote};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// A batch, and the lineage if that has changed.
-pub type Record = (Append, Option<Lineage>);
-
 /// What a log holds.
 #[derive(Clone, Debug, Default)]
 struct Content {
@@ -79,6 +76,9 @@ impl Content {
             self.truncated = truncated;
             self.entries = self.entries.split_off(&(truncated.index + 1));
         }
+        if let Some(lineage) = &append.lineage {
+            self.lineage = Lineage::clone(lineage);
+        }
         if append.resets {
             self.entries.clear();
         }
@@ -135,7 +135,7 @@ impl StableEntries for Visible {
 /// See the module.
 pub struct LogDisk {
     durable: Content,
-    unsynced: VecDeque<Record>,
+    unsynced: VecDeque<Append>,
     visible: Visible,
 }
 
@@ -167,22 +167,14 @@ impl LogDisk {
 
     /// Writes a record, which a power loss may take away.
     pub fn write(&mut self, append: Append) {
-        self.write_record((append, None));
-    }
-
-    /// The same with a lineage.
-    pub fn write_record(&mut self, record: Record) {
-        self.visible.lock().append(&record.0);
-        self.unsynced.push_back(record);
+        self.visible.lock().append(&append);
+        self.unsynced.push_back(append);
     }
 
     /// Makes durable what was written.
     pub fn sync(&mut self) {
-        for (append, lineage) in self.unsynced.drain(..) {
+        for append in self.unsynced.drain(..) {
             self.durable.append(&append);
-            if let Some(lineage) = lineage {
-                self.durable.lineage = lineage;
-            }
         }
     }
 
@@ -208,7 +200,10 @@ impl LogDisk {
             "a false fork: the state at entry {index} is refused"
         );
         if self.term(index.0) != Some(term.0) {
-            self.write_record((Append::default(), next));
+            self.write(Append {
+                lineage: next.map(Box::new),
+                ..Append::default()
+            });
             self.sync();
         }
     }
@@ -264,7 +259,7 @@ impl LogDisk {
 
     /// Power is lost while `in_flight` is being written: some of what was not synced is there, torn records are not.
     /// Returns the entries that were lucky.
-    pub fn crash(&mut self, in_flight: Option<Record>, random: &mut Random) -> Vec<Entry> {
+    pub fn crash(&mut self, in_flight: Option<Append>, random: &mut Random) -> Vec<Entry> {
         let mut survivors = self.unsynced.len() + usize::from(in_flight.is_some());
         survivors = random.size(0..survivors + 1);
         self.unsynced.extend(in_flight);
@@ -272,7 +267,7 @@ impl LogDisk {
         let lucky = self
             .unsynced
             .iter()
-            .flat_map(|(append, _)| append.entries.clone())
+            .flat_map(|append| append.entries.clone())
             .collect();
         self.sync();
         self.visible = Visible(Arc::new(Mutex::new(self.durable.clone())));

@@ -4,8 +4,7 @@
 use super::capabilities::{Capabilities, Capability};
 use super::peer_health::PeerHealth;
 use crate::MemberId;
-use crate::raft::{PeerEvent, PeerReport};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{PoisonError, RwLock};
 
@@ -27,7 +26,6 @@ pub struct Connections(
     RwLock<BTreeMap<MemberId, Capabilities>>,
     RwLock<BTreeMap<MemberId, (u64, u64)>>,
     AtomicU64,
-    RwLock<BTreeSet<MemberId>>,
     PeerHealth,
 );
 
@@ -70,31 +68,6 @@ impl Connections {
         announced.get(&member).copied()
     }
 
-    /// Makes the next [`PeerReport::Unreachable`] of `member` count as [`PeerEvent::Refused`].
-    pub fn note_refusal(&self, member: MemberId) {
-        let mut refused = self.4.write().unwrap_or_else(PoisonError::into_inner);
-        refused.insert(member);
-    }
-
-    /// Whether that was recorded since the last call.
-    pub fn take_refusal(&self, member: MemberId) -> bool {
-        let mut refused = self.4.write().unwrap_or_else(PoisonError::into_inner);
-        refused.remove(&member)
-    }
-
-    /// An event as a released report, for a transport that has only that port.
-    pub fn as_report(&self, member: MemberId, event: PeerEvent) -> PeerReport {
-        match event {
-            PeerEvent::Connected => PeerReport::Connected(member),
-            PeerEvent::Disconnected => PeerReport::Disconnected(member),
-            PeerEvent::Unreachable => PeerReport::Unreachable(member),
-            PeerEvent::Refused => {
-                self.note_refusal(member);
-                PeerReport::Unreachable(member)
-            }
-        }
-    }
-
     /// Records that a member's wall clock showed `time_ms` when this member's [`Clock`](crate::Clock) showed `at_ms`.
     pub fn note_clock(&self, member: MemberId, at_ms: u64, time_ms: u64) {
         let mut clocks = self.2.write().unwrap_or_else(PoisonError::into_inner);
@@ -119,7 +92,7 @@ impl Connections {
 
     /// The health of the peers.
     pub fn health(&self) -> &PeerHealth {
-        &self.5
+        &self.4
     }
 
     /// The connection with a member, if there is one.

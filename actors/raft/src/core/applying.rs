@@ -7,7 +7,7 @@ use crate::log::tail::{LogTail, size_of};
 use raft::eraftpb::{ConfChangeV2, Entry};
 use raft::{GetEntriesContext, Storage};
 use rusd_messages::mvcc::{Apply, CommittedEntry, EntryKind};
-use rusd_messages::{Index, Term, fatal};
+use rusd_messages::{Index, RaftBudget, Term, fatal};
 use rusd_proto::request::request_id;
 use std::collections::VecDeque;
 
@@ -27,7 +27,7 @@ struct Batch {
 
 /// See the module.
 pub(super) struct Applying {
-    pub(super) bounds: limits::Scaled,
+    budget: RaftBudget,
     /// The last entry that raft-rs has handed out. It hands out only what is committed and persisted.
     synced_through: u64,
     /// The term of the last entry that the state machine has got.
@@ -44,9 +44,9 @@ pub(super) struct Applying {
 }
 
 impl Applying {
-    pub(super) fn new(applied: Index, bounds: limits::Scaled) -> Self {
+    pub(super) fn new(applied: Index, budget: RaftBudget) -> Self {
         Self {
-            bounds,
+            budget,
             synced_through: applied.0,
             handed_term: Term(0),
             committed_through: applied.0,
@@ -98,17 +98,14 @@ impl Applying {
 
     /// Reads dropped entries from the log, as far as the queue has room.
     pub(super) fn refill(&mut self, log: &LogTail) {
-        while self.has_dropped() && self.queue_bytes < self.bounds.committed_queue_bytes {
+        while self.has_dropped() && self.queue_bytes < self.budget.committed_queue {
             self.enqueue(self.read(log, self.committed_through));
         }
     }
 
     /// One batch of the entries after the queue.
     fn read(&self, log: &LogTail, through: u64) -> Vec<Entry> {
-        let (low, bytes_max) = (
-            self.queued_through() + 1,
-            self.bounds.apply_batch_bytes as u64,
-        );
+        let (low, bytes_max) = (self.queued_through() + 1, self.budget.apply_batch as u64);
         log.entries(low, through + 1, bytes_max, GetEntriesContext::empty(false))
             .unwrap_or_else(|error| fatal("reading committed entries", &error))
     }
@@ -128,7 +125,7 @@ impl Applying {
 
     /// Whether more committed entries are better left in the log.
     pub(super) fn is_full(&self) -> bool {
-        self.queue_bytes >= self.bounds.committed_queue_bytes || self.has_dropped()
+        self.queue_bytes >= self.budget.committed_queue || self.has_dropped()
     }
 
     /// The last entry handed to the state machine.
@@ -191,7 +188,7 @@ impl Applying {
     /// The next batch, if there is one and the credits allow it.
     pub(super) fn next_batch(&mut self, proposals: &mut Proposals, now_ms: u64) -> Option<Apply> {
         let out_of_credit = self.entries_out >= limits::APPLY_CREDIT_ENTRIES
-            || self.bytes_out >= self.bounds.apply_credit_bytes;
+            || self.bytes_out >= self.budget.apply_credit;
         if self.barrier.is_some() || out_of_credit || self.queue.is_empty() {
             return None;
         }
@@ -200,7 +197,7 @@ impl Applying {
         while let Some(entry) = self.queue.front() {
             let size = size_of(entry);
             let full = entries.len() >= limits::APPLY_BATCH_ENTRIES_MAX
-                || bytes + size > self.bounds.apply_batch_bytes;
+                || bytes + size > self.budget.apply_batch;
             if full && !entries.is_empty() {
                 break;
             }

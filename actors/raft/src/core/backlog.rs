@@ -9,8 +9,8 @@ impl Core {
     /// That ends without any further message.
     pub fn is_backlogged(&self) -> bool {
         let unapplied = self.gate.committed().0.saturating_sub(self.applied.0);
-        self.unwritten_bytes() >= self.bounds.write_batch_bytes
-            || unapplied > self.bounds.unapplied_entries as u64
+        self.unwritten_bytes() >= self.config.budget.write_batch
+            || unapplied > self.config.budget.unapplied_entries as u64
     }
 
     /// Whether this message is dropped.
@@ -48,7 +48,7 @@ impl Core {
     /// Whether forwarded proposals are dropped. They cannot wait, because acknowledgements follow on their stream.
     fn is_flooded(&self) -> bool {
         self.unwritten_bytes().max(self.gate.uncommitted_bytes())
-            >= 2 * self.bounds.uncommitted_bytes
+            >= 2 * self.config.budget.uncommitted
     }
 
     /// The entries that wait for the next write.

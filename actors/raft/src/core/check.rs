@@ -99,7 +99,7 @@ mod tests {
     use crate::log::{LogError, LogTail, StableEntries, Truncated, Vote};
     use crate::{Core, CoreConfig};
     use raft::eraftpb::Entry;
-    use rusd_messages::{MemberId, RaftStatus};
+    use rusd_messages::{MemberId, MemoryBudget, RaftStatus};
     use std::sync::Arc;
 
     struct Empty;
@@ -127,12 +127,16 @@ mod tests {
             pre_vote: true,
             initial_election_tick_advance: false,
             members: Vec::new(),
-            incarnation: 1,
+            vetting: Default::default(),
             catch_up_entries: 5_000,
             priority_requests: false,
+            inline_append: true,
+            read_lease: false,
+            has_promised: false,
+            budget: MemoryBudget::AMPLE.raft,
         };
         let (log, status) = ((tail, Default::default()), Arc::new(RaftStatus::default()));
-        Core::for_server(config, log, status, Default::default(), false, 0).unwrap()
+        Core::new(config, log, status, 0).unwrap()
     }
 
     #[test]

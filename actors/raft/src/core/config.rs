@@ -1,8 +1,9 @@
 //! Settings of the core, and why it may refuse to start.
 
 use crate::log::{Conf, WAY_OUT};
+use crate::vetting::VettingConfig;
 use raft::eraftpb::ConfState;
-use rusd_messages::{Index, MemberId};
+use rusd_messages::{Index, MemberId, RaftBudget};
 use rusd_proto::etcdserverpb::Member;
 use thiserror::Error;
 
@@ -26,13 +27,20 @@ pub struct CoreConfig {
     /// What the members table says at `applied`: who votes is taken from there. Empty if nothing has been applied, as
     /// of a member that has lost its storage; then the log's own copy serves.
     pub members: Vec<Member>,
-    /// A number that no other start of this member has: read rounds are named after it, and election timeouts drawn
-    /// from it.
-    pub incarnation: u64,
+    /// This process. Read rounds are named after its mark, and election timeouts are drawn from it.
+    pub vetting: VettingConfig,
     /// `--snapshot-catchup-entries`: entries that other members find here at least, below the last applied one.
     pub catch_up_entries: u64,
     /// The feature gate `PriorityRequest`: lease revocations get twice the gap of G-11.
     pub priority_requests: bool,
+    /// Whether a sole voter's Raft thread writes small batches itself, and a follower's waits briefly for them.
+    pub inline_append: bool,
+    /// `--read-mode=lease`: this member holds a read lease as leader, and promises not to vote as follower.
+    pub read_lease: bool,
+    /// Whether the previous process ran with read leases and crashed. This one then keeps its promise.
+    pub has_promised: bool,
+    /// The bounds on proposals, batches, cached entries and the retained log.
+    pub budget: RaftBudget,
 }
 
 impl CoreConfig {

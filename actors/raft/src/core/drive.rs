@@ -8,6 +8,14 @@ use crate::log::tail::size_of;
 use raft::eraftpb::{Entry, Message, MessageType};
 use rusd_messages::{Index, MemberId, Role, RoleChanged, Term};
 
+/// Joins adjacent sends, so that each connection is written once for them.
+fn push_send(effects: &mut Vec<Effect>, mut messages: Vec<Message>) {
+    match effects.last_mut() {
+        Some(Effect::Send(earlier)) => earlier.append(&mut messages),
+        _ => effects.push(Effect::Send(messages)),
+    }
+}
+
 impl Core {
     /// Does everything that the inputs since the last call have made possible.
     pub fn drive(&mut self, effects: &mut Vec<Effect>) {
@@ -75,7 +83,7 @@ impl Core {
     fn submit_proposals(&mut self) {
         while self.proposals.any_held() && self.can_submit() {
             let (entries, bytes) = self.next_write();
-            if entries >= limits::WRITE_BATCH_ENTRIES_MAX || bytes >= self.bounds.write_batch_bytes
+            if entries >= limits::WRITE_BATCH_ENTRIES_MAX || bytes >= self.config.budget.write_batch
             {
                 break;
             }
@@ -84,7 +92,7 @@ impl Core {
             let is_bound = !self.gate.membership().stays_sole_voter() && self.binds_proposals();
             let entries = self.proposals.take(
                 limits::WRITE_BATCH_ENTRIES_MAX - entries,
-                self.bounds.write_batch_bytes - bytes,
+                self.config.budget.write_batch - bytes,
                 self.gate.leads().then_some(term),
                 (is_bound || !self.is_sole_voter()).then_some((term, is_bound)),
             );
@@ -125,7 +133,7 @@ impl Core {
     /// A sole voter proposes nothing while a write is in flight: what comes meanwhile shares the next one.
     fn can_submit(&self) -> bool {
         self.gate.takes_proposals()
-            && self.gate.uncommitted_bytes() < self.bounds.uncommitted_bytes
+            && self.gate.uncommitted_bytes() < self.config.budget.uncommitted
             && !(self.is_sole_voter() && self.in_flight.is_some())
     }
 
@@ -150,7 +158,7 @@ impl Core {
         if self.applying.is_full() && !self.applying.is_ahead() {
             self.gate.has_ready(0) || self.gate.standing() != self.standing
         } else {
-            self.gate.has_ready(self.bounds.apply_batch_bytes as u64)
+            self.gate.has_ready(self.config.budget.apply_batch as u64)
         }
     }
 
@@ -231,7 +239,7 @@ impl Core {
             ready.promises.extend(held);
         }
         if !ready.messages.is_empty() {
-            effects.push(Effect::Send(std::mem::take(&mut ready.messages)));
+            push_send(effects, std::mem::take(&mut ready.messages));
         }
         if !ready.promises.is_empty() {
             self.after_persist
@@ -257,8 +265,8 @@ impl Core {
         let persisted = self.gate.persisted_through();
         let handed = self.applying.handed_through().min(persisted);
         let log = self.gate.mut_log();
-        log.release(handed, self.bounds.tail_keep_bytes);
-        log.release(persisted, self.bounds.tail_unapplied_bytes);
+        log.release(handed, self.config.budget.tail_keep);
+        log.release(persisted, self.config.budget.tail_unapplied);
     }
 
     fn send_what_is_persisted(&mut self, effects: &mut Vec<Effect>) {
@@ -267,7 +275,7 @@ impl Core {
             .after_persist
             .extract_if(.., |(ready, _)| *ready <= through)
         {
-            effects.push(Effect::Send(messages));
+            push_send(effects, messages);
         }
     }
 
@@ -284,8 +292,8 @@ impl Core {
             append.truncate = Some(truncated);
             append.must_sync = true;
         }
-        self.unstored_lineage = self.vetting.take_unstored();
-        if self.unstored_lineage.is_some() {
+        append.lineage = self.vetting.take_unstored().map(Box::new);
+        if append.lineage.is_some() {
             self.unstored_leader.in_flight = self.unstored_leader.collecting.take();
             self.publish_vetting();
         }
@@ -367,7 +375,7 @@ impl Core {
             effects.push(Effect::RoleChanged(changed));
             // The caller's next Status must name the new leader.
             if let Some(transfer) = self.transfer.take_if(|it| Some(it.target) == leader) {
-                transfer.reply.send(Ok(()));
+                effects.push(Effect::Transferred(transfer.reply));
             }
         }
         if local {

@@ -57,7 +57,7 @@ impl Core {
         let held = &mut self.handover.0;
         let total = held.iter().map(|it| bytes(&it.0)).sum::<usize>() + bytes(&message);
         if held.len() >= MESSAGES_MAX
-            || total > self.bounds.write_batch_bytes
+            || total > self.config.budget.write_batch
             || !self.gate.hears(&message)
         {
             return Some(message);

@@ -2,16 +2,15 @@
 
 use super::log_sizes::LogSizes;
 use crate::limits;
-use rusd_messages::{Index, MemberId};
+use rusd_messages::{Index, MemberId, RaftBudget};
 use std::collections::BTreeMap;
 
 /// What others still need of the log, and how large it has become.
-#[derive(Default)]
 pub(super) struct KeptLog {
     pub(super) sizes: LogSizes,
     /// Members that are sent a snapshot, or have got one and yet to go on from it.
     awaited: BTreeMap<MemberId, Awaited>,
-    pub(super) bounds: limits::Scaled,
+    budget: RaftBudget,
 }
 
 struct Awaited {
@@ -23,6 +22,14 @@ struct Awaited {
 }
 
 impl KeptLog {
+    pub(super) fn new(budget: RaftBudget) -> Self {
+        Self {
+            sizes: LogSizes::default(),
+            awaited: BTreeMap::new(),
+            budget,
+        }
+    }
+
     /// The entry behind which there are about so many entries and bytes at most.
     fn bound(&self, last: Index, entries: u64, bytes: u64) -> u64 {
         let by_bytes = self.sizes.beyond(bytes).map_or(0, |it| it.0);
@@ -37,7 +44,11 @@ impl KeptLog {
 
     /// The entry through which the log may be truncated if the backup needs the entries after `hold`.
     pub(super) fn held(&self, last: Index, hold: Index) -> u64 {
-        let bound = self.bound(last, self.bounds.backup_entries, limits::BACKUP_BYTES_MAX);
+        let bound = self.bound(
+            last,
+            self.budget.backup_entries as u64,
+            limits::BACKUP_BYTES_MAX,
+        );
         hold.0.max(bound)
     }
 
@@ -77,7 +88,7 @@ impl KeptLog {
         slowest: Index,
         matched: impl Fn(MemberId) -> Option<Index>,
     ) -> Index {
-        let lag = self.bound(last, self.bounds.lag_entries, limits::LAG_BYTES_MAX);
+        let lag = self.bound(last, self.budget.lag_entries as u64, limits::LAG_BYTES_MAX);
         // With its snapshot a member is still a whole transfer behind: it is awaited until the usual bound covers it.
         self.awaited.retain(|member, awaited| {
             matched(*member).is_some_and(|matched| {
@@ -88,7 +99,11 @@ impl KeptLog {
         let mut through = needed.0.min(slowest.0.max(lag));
         let present = self.awaited.values().filter(|awaited| !awaited.has_left);
         if let Some(beyond) = present.map(|awaited| awaited.beyond).min() {
-            let bound = self.bound(last, self.bounds.sending_entries, limits::SENDING_BYTES_MAX);
+            let bound = self.bound(
+                last,
+                self.budget.sending_entries as u64,
+                limits::SENDING_BYTES_MAX,
+            );
             through = through.min(beyond.max(bound));
         }
         Index(through)
@@ -114,7 +129,7 @@ mod tests {
     fn nobody_keeps_more_than_a_bound() {
         let large = 1 << 20;
         let written = |entries| {
-            let mut log = KeptLog::default();
+            let mut log = KeptLog::new(rusd_messages::MemoryBudget::AMPLE.raft);
             (1..=entries).for_each(|index| log.sizes.appended(Index(index), Index(index), large));
             log
         };
@@ -123,18 +138,27 @@ mod tests {
             (true, limits::SENDING_ENTRIES_MAX, limits::SENDING_BYTES_MAX),
         ] {
             let entries = 2 * entries_max;
-            assert_eq!(kept(KeptLog::default(), entries, is_sent), entries_max);
+            assert_eq!(
+                kept(
+                    KeptLog::new(rusd_messages::MemoryBudget::AMPLE.raft),
+                    entries,
+                    is_sent
+                ),
+                entries_max
+            );
             let (entries, entries_max) = (bytes_max >> 19, bytes_max >> 20);
             assert!(kept(written(entries), entries, is_sent).abs_diff(entries_max) <= 2);
         }
         let (last, slowest) = (Index(900), Index(893));
-        let cut = KeptLog::default().cut(last, last, slowest, |_| None);
+        let cut =
+            KeptLog::new(rusd_messages::MemoryBudget::AMPLE.raft)
+                .cut(last, last, slowest, |_| None);
         assert_eq!(cut, slowest);
     }
 
     #[test]
     fn a_short_disk_keeps_only_the_newest_bytes() {
-        let mut log = KeptLog::default();
+        let mut log = KeptLog::new(rusd_messages::MemoryBudget::AMPLE.raft);
         assert_eq!(log.within(Index(100), 4 << 20), 100);
         (101..=102).for_each(|index| log.sizes.appended(Index(index), Index(index), 1 << 20));
         assert_eq!(log.within(Index(102), 4 << 20), 100);
@@ -144,7 +168,7 @@ mod tests {
 
     #[test]
     fn the_backup_holds_the_log_within_a_bound() {
-        let mut log = KeptLog::default();
+        let mut log = KeptLog::new(rusd_messages::MemoryBudget::AMPLE.raft);
         assert_eq!(log.held(Index(900), Index(7)), 7);
         let last = Index(3 * limits::BACKUP_ENTRIES_MAX);
         assert_eq!(
@@ -159,7 +183,7 @@ mod tests {
 
     #[test]
     fn who_was_sent_a_snapshot_finds_the_log_behind_it() {
-        let mut log = KeptLog::default();
+        let mut log = KeptLog::new(rusd_messages::MemoryBudget::AMPLE.raft);
         let (first, later) = (Index(100), Index(900));
         let is_behind = |_| Some(Index(3));
         let cut = |log: &mut KeptLog, at| log.cut(at, at, at, is_behind);
@@ -175,7 +199,7 @@ mod tests {
 
     #[test]
     fn a_transfer_that_took_long_is_not_followed_by_another() {
-        let mut log = KeptLog::default();
+        let mut log = KeptLog::new(rusd_messages::MemoryBudget::AMPLE.raft);
         log.sends_snapshot(AWAY, Index(1));
         log.snapshot_sent(AWAY, true);
         log.connection(AWAY, false);
@@ -190,7 +214,7 @@ mod tests {
     fn who_does_not_take_it_or_leaves_with_it_is_not_waited_for() {
         let (first, later) = (Index(100), Index(900));
         for arrived in [false, true] {
-            let mut log = KeptLog::default();
+            let mut log = KeptLog::new(rusd_messages::MemoryBudget::AMPLE.raft);
             let cut = |log: &mut KeptLog, at| log.cut(at, at, at, |_| Some(Index(3)));
             assert_eq!(cut(&mut log, first), first);
             log.sends_snapshot(AWAY, Index(1));

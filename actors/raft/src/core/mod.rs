@@ -56,11 +56,12 @@ mod slow_disk;
 mod snapshot;
 mod timing;
 mod waiting;
+mod write_mode;
 
 use crate::gate::{Gate, Refusal, Standing};
 use crate::limits;
 use crate::log::{Append, LogTail, ReadyNumber, Truncated, Vote};
-use crate::vetting::{Vetting, VettingConfig};
+use crate::vetting::Vetting;
 use applying::Applying;
 use forwarded::Forwarded;
 use kept_log::KeptLog;
@@ -69,14 +70,13 @@ use raft::Storage;
 use raft::eraftpb::Message;
 use read_lease::ReadLease;
 use reads::Reads;
+use rusd_messages::cells::capabilities::Capability;
 use rusd_messages::lineage::Lineage;
 use rusd_messages::mvcc::Apply;
 use rusd_messages::raft::{
-    EnginePersisted, IsInSync, Propose, ProposeChange, ReadIndex, TransferLeader,
+    EnginePersisted, IsInSync, PeerEvent, Propose, ProposeChange, ReadIndex, TransferLeader,
 };
-use rusd_messages::{
-    Index, MemberId, MemoryBudget, MemoryLimit, Overload, RaftStatus, Reply, RoleChanged, Term,
-};
+use rusd_messages::{Index, MemberId, Overload, RaftStatus, Reply, RoleChanged, Term};
 use rusd_proto::{EtcdError, RequestKind};
 use snapshot::Install;
 use std::sync::Arc;
@@ -84,6 +84,7 @@ use std::sync::Arc;
 pub use config::{CoreConfig, StartError};
 pub use counts::Counts;
 pub use lost::LostData;
+pub(crate) use write_mode::WriteMode;
 
 /// What the shell is to do.
 #[derive(Debug)]
@@ -96,6 +97,8 @@ pub enum Effect {
     Apply(Apply),
     /// Tell those who care.
     RoleChanged(RoleChanged),
+    /// Reply to a transfer of leadership. It follows the announcement of the successor, which the caller may rely on.
+    Transferred(Reply<Result<(), EtcdError>>),
     /// End the process: this member may take no part any more, and has noted that.
     LostData(LostData),
     /// Everything is written: close the log, then answer.
@@ -111,7 +114,6 @@ struct Transfer {
 /// See the module.
 pub struct Core {
     config: CoreConfig,
-    bounds: limits::Scaled,
     gate: Gate,
     pub(crate) status: Arc<RaftStatus>,
     now_ms: u64,
@@ -166,8 +168,6 @@ pub struct Core {
     awaits_admission: bool,
     lost: Option<LostData>,
     vetting: Vetting,
-    /// It belongs to the last append batch.
-    unstored_lineage: Option<Lineage>,
     unstored_leader: peers::UnstoredLeader,
 }
 
@@ -182,17 +182,14 @@ impl std::fmt::Debug for Core {
 }
 
 impl Core {
-    /// A member that continues from its stored log, which it checks against what the engine has applied. With
-    /// `has_promised`, an earlier process may have promised not to vote.
+    /// A member that continues from its stored log, which it checks against what the engine has applied.
     ///
-    /// It ignores its peers and starts no election until [`Core::ruled`] admits it. The caller must store
-    /// [`Core::take_lineage`] in the record of each append batch, and no applied state beyond [`RaftStatus::synced`].
-    pub fn for_server(
+    /// It ignores its peers and starts no election until [`Core::ruled`] admits it. The caller must store no
+    /// applied state beyond [`RaftStatus::synced`].
+    pub fn new(
         config: CoreConfig,
         (tail, lineage): (LogTail, Lineage),
         status: Arc<RaftStatus>,
-        vetting: VettingConfig,
-        has_promised: bool,
         now_ms: u64,
     ) -> Result<Self, StartError> {
         check_start(config.applied, &tail)?;
@@ -200,18 +197,24 @@ impl Core {
         let gate = Gate::new(&config, tail)?;
         let (vote, standing) = (gate.log().vote(), gate.standing());
         let mut core = Self {
-            vetting: Vetting::new(config.member, config.election_ms, vetting, lineage, now_ms),
-            reads: Reads::new(config.member, config.incarnation),
-            lease: ReadLease::default(),
-            applying: Applying::new(applied, limits::Scaled::default()),
+            vetting: Vetting::new(
+                config.member,
+                config.election_ms,
+                config.vetting,
+                lineage,
+                now_ms,
+            ),
+            reads: Reads::new(config.member, config.vetting.incarnation.mark),
+            lease: ReadLease::new(config.read_lease),
+            applying: Applying::new(applied, config.budget),
             proposals: Proposals::default(),
             carry_over: Default::default(),
             disk: Default::default(),
             was_paused: false,
             forwarded: Forwarded::default(),
             handover: handover::Handover::default(),
+            kept_log: KeptLog::new(config.budget),
             config,
-            bounds: limits::Scaled::default(),
             gate,
             status,
             now_ms: 0,
@@ -225,7 +228,6 @@ impl Core {
             vote_given: vote,
             removal_ready: ReadyNumber::default(),
             truncate: None,
-            kept_log: KeptLog::default(),
             truncate_since_ms: 0,
             applied,
             replay_through: Index(last),
@@ -244,35 +246,22 @@ impl Core {
             was_removed: false,
             awaits_admission: true,
             lost: None,
-            unstored_lineage: None,
             unstored_leader: Default::default(),
         };
-        core.begin(has_promised.then_some(now_ms));
+        core.begin(now_ms);
         Ok(core)
     }
 
-    /// Publishes the stored state. A promise of the previous process is kept from `promised_ms` on.
-    fn begin(&mut self, promised_ms: Option<u64>) {
+    /// Publishes the stored state. A promise of the previous process is kept from `now_ms` on.
+    fn begin(&mut self, now_ms: u64) {
         self.status.set_committed(Index(self.vote.commit));
         self.status.set_applied(self.applied);
         self.status.set_leadership(Term(self.vote.term), None);
         self.report_synced();
         self.reconcile_lineage();
-        if let Some(now_ms) = promised_ms {
+        if self.config.has_promised {
             self.gate.promise.extend(now_ms, limits::PROMISE_MS_MAX);
         }
-    }
-
-    /// Shrinks the bounds on proposals, batches, cached entries and the retained log for a process with this limit.
-    pub fn limit_memory(&mut self, memory: MemoryLimit) {
-        self.keep_within(&MemoryBudget::of(memory));
-    }
-
-    pub(crate) fn keep_within(&mut self, budget: &MemoryBudget) {
-        self.bounds = limits::Scaled::new(&budget.raft);
-        self.kept_log.bounds = self.bounds;
-        self.applying.bounds = self.bounds;
-        self.gate.limit_inflight(self.bounds.inflight_messages);
     }
 
     /// Takes a proposal of this member, or answers why not. One whose caller has gone meanwhile is not made any more.
@@ -329,7 +318,7 @@ impl Core {
             return Some(Overload::ApplyBacklog.refuse());
         }
         let too_many = self.proposals.waiting() >= limits::WAITING_MAX
-            || self.proposals.held_bytes() >= self.bounds.held_bytes;
+            || self.proposals.held_bytes() >= self.config.budget.held;
         too_many.then(|| Overload::Proposals.refuse())
     }
 
@@ -400,6 +389,21 @@ impl Core {
     /// A message of another member was refused before it could be read.
     pub fn refuse(&mut self, refusal: Refusal) {
         self.gate.refuse(refusal);
+    }
+
+    /// Takes what has happened to the connections with a member, or to the snapshot for it.
+    pub fn peer_event(&mut self, member: MemberId, event: PeerEvent) {
+        match event {
+            PeerEvent::Connected(announced) => {
+                self.connection(member, true);
+                self.peer_announced(member, announced);
+                self.peer_supports_read_lease(member, announced.contains(Capability::ReadLease));
+            }
+            PeerEvent::Disconnected => self.connection(member, false),
+            PeerEvent::Unreachable => self.unreachable(member),
+            PeerEvent::Refused => self.connection_refused(member),
+            PeerEvent::SnapshotSent { arrived } => self.snapshot_sent(member, arrived),
+        }
     }
 
     /// A connection with a member of this cluster stands, or has ended. Only members that are connected, or that the
@@ -609,13 +613,6 @@ impl Core {
     /// Whether this member alone decides, so that nobody waits for a sign of life from it.
     pub fn is_sole_voter(&self) -> bool {
         self.gate.membership().is_sole_voter()
-    }
-
-    /// Whether a small write may be waited for on the thread that drives the core, which saves the way to another one
-    /// and back. Nobody waits for a sign of life from a sole voter, and a follower has nothing else to do for a put. A
-    /// leader with company writes while its messages are on their way.
-    pub fn may_wait_for_disk(&self) -> bool {
-        self.is_sole_voter() || !self.gate.leads()
     }
 
     /// Entries of the log that are in memory, for tests.

@@ -54,11 +54,6 @@ impl Core {
         self.publish_vetting();
     }
 
-    /// The lineage that belongs to the last [`Effect::Append`](super::Effect::Append), if it has changed.
-    pub fn take_lineage(&mut self) -> Option<Lineage> {
-        self.unstored_lineage.take()
-    }
-
     /// The lineage for a member that has fetched a snapshot.
     pub fn lineage(&self) -> Lineage {
         self.vetting.lineage().clone()

@@ -42,6 +42,13 @@ struct Grant {
 }
 
 impl ReadLease {
+    pub(super) fn new(is_enabled: bool) -> Self {
+        Self {
+            is_enabled,
+            ..Self::default()
+        }
+    }
+
     /// Looks at messages that are about to be sent. `now_ms` may be stale, which only shortens the lease.
     pub(super) fn sends(&mut self, messages: &mut [Message], now_ms: u64) {
         if !self.is_enabled {
@@ -88,10 +95,9 @@ impl ReadLease {
 }
 
 impl Core {
-    /// Makes this member hold a read lease as leader, and promise not to vote as follower. Both need
-    /// the time of each [`Core::step`]. The start after a crash must be told that this process has promised.
-    pub fn enable_read_lease(&mut self) {
-        self.lease.is_enabled = true;
+    /// Whether [`Core::step`] needs the time of each message.
+    pub(crate) fn has_read_lease(&self) -> bool {
+        self.lease.is_enabled
     }
 
     /// Records whether a member has announced support for read leases on its current connection. The promises of a

@@ -80,7 +80,7 @@ impl Core {
                 self.applied = Index(after.index);
                 self.acknowledged = self.applied;
                 self.kept_log.sizes = Default::default();
-                self.applying = Applying::new(self.applied, self.bounds);
+                self.applying = Applying::new(self.applied, self.config.budget);
                 self.applying.handed_term = Term(after.term);
                 self.proposals.forget_copies();
                 self.report_synced();

@@ -2,7 +2,6 @@
 
 use super::Core;
 use crate::limits;
-use rusd_messages::RaftStatus;
 use rusd_proto::EtcdError;
 
 /// Credits that wake nobody are taken at the latest when their batch is so old. The status shows it as unapplied until
@@ -108,9 +107,5 @@ impl Core {
     /// How old the core's time may be at an input.
     pub(crate) fn tick_period_ms(&self) -> u64 {
         (self.config.heartbeat_ms / 2).clamp(5, 20)
-    }
-
-    pub(crate) fn status(&self) -> &RaftStatus {
-        &self.status
     }
 }

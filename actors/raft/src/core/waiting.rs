@@ -19,7 +19,8 @@ impl Core {
     /// proposal shares its messages to the followers with others.
     pub(crate) fn proposals_can_wait(&self) -> bool {
         self.in_flight.is_some()
-            && !self.may_wait_for_disk()
+            && self.gate.leads()
+            && !self.is_sole_voter()
             && !self.is_disk_slow()
             && !self.is_passive()
     }

@@ -24,7 +24,7 @@ pub(super) struct Elections {
 impl Elections {
     pub(super) fn new(config: &CoreConfig) -> Self {
         Self {
-            seed: config.member.0 ^ config.incarnation,
+            seed: config.member.0 ^ config.vetting.incarnation.mark,
             disk_hangs: false,
             is_excluded: false,
             abstains: 0,

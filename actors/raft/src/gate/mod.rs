@@ -112,7 +112,7 @@ impl Gate {
             elections: Elections::new(config),
             failover: failover::Failover::new(config),
             flow: Flow::default(),
-            inflight_messages: limits::INFLIGHT_MESSAGES_MAX,
+            inflight_messages: config.budget.inflight_messages,
             rounds: RoundNames::default(),
             promise: Promise::default(),
             early_call: None,
@@ -123,14 +123,6 @@ impl Gate {
 
     fn raft(&self) -> &Raft<LogTail> {
         &self.node.raft
-    }
-
-    /// Bounds the unacknowledged messages of entries to each member. raft-rs forgets that when the members change.
-    pub(crate) fn limit_inflight(&mut self, messages: usize) {
-        self.inflight_messages = messages;
-        for (_, progress) in self.node.raft.mut_prs().iter_mut() {
-            progress.ins.set_cap(messages);
-        }
     }
 
     /// What a peer says. What is refused is counted.
@@ -348,7 +340,6 @@ impl Gate {
             }
         });
         self.membership.settle(index, state);
-        self.limit_inflight(self.inflight_messages);
         // What it has to send is on its way. It goes on as a follower without a vote of its own: others may need its
         // vote until they know of the change.
         if self.raft().state != StateRole::Follower
@@ -420,7 +411,6 @@ impl Gate {
         assert!(restored, "raft-rs rejected a validated snapshot");
         self.membership = Membership::new(MemberId(raft.id), conf);
         self.early_call = None;
-        self.limit_inflight(self.inflight_messages);
         self.node.mut_store().reset(after);
         let ready = self.ready().number;
         self.persisted(ready);
@@ -529,7 +519,7 @@ fn settings(config: &CoreConfig) -> Config {
         heartbeat_tick: 1,
         applied: config.applied.0,
         max_size_per_msg: limits::MESSAGE_BYTES_MAX,
-        max_inflight_msgs: limits::INFLIGHT_MESSAGES_MAX,
+        max_inflight_msgs: config.budget.inflight_messages,
         check_quorum: true,
         pre_vote: config.pre_vote,
         // Far above what the core lets in: without any limit raft-rs does not count.

@@ -64,6 +64,7 @@ pub fn finish(last_index: u64, vote: Vote, member: MemberId) -> Append {
     conf.state.voters = vec![member.0];
     Append {
         lost: Some(String::new()),
+        lineage: Some(Box::default()),
         ..Append::reset(end, vote, conf)
     }
 }
@@ -138,14 +139,13 @@ impl Log {
             must_sync: true,
             ..Append::default()
         };
-        self.writer().write_with(&append, &notes)
+        self.writer().write_notes(&append, &notes)
     }
 
     /// Step 3. The storage has durably applied the whole log, and has `member` as its only member.
     pub fn finish_force(&mut self, member: MemberId) -> Result<(), LogError> {
         let append = finish(self.last_index, self.vote, member);
-        self.writer()
-            .write_lineage(&append, Some(Default::default()))?;
+        self.writer().write(&append)?;
         self.load().map(|_version| ())
     }
 }

@@ -44,7 +44,7 @@ impl Log {
         ];
         let mut writer = self.writer();
         let reset = Append::reset(imported.truncated, imported.vote, Conf::default());
-        writer.write_with(&reset, &notes)?;
+        writer.write_notes(&reset, &notes)?;
 
         let (mut append, mut vote) = (Append::default(), imported.vote);
         for entry in entries {

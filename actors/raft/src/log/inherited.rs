@@ -48,6 +48,6 @@ impl Log {
             must_sync: true,
             ..Append::default()
         };
-        self.writer().write_with(&append, &[inherited.note()])
+        self.writer().write_notes(&append, &[inherited.note()])
     }
 }

@@ -1,7 +1,7 @@
 //! The stored [`Lineage`]. Earlier releases ignore its key.
 
 use super::state::LINEAGE_KEY;
-use super::{Append, Log, LogError, LogWriter, REGION};
+use super::{Append, Log, LogError, REGION};
 use rusd_messages::lineage::{Lineage, Span};
 use rusd_messages::{Index, Term};
 
@@ -23,10 +23,11 @@ impl Log {
         lineage.extend(Span::new(1, last, last, fingerprint));
         let append = Append {
             vote: Some(self.vote),
+            lineage: Some(Box::new(lineage)),
             must_sync: true,
             ..Append::default()
         };
-        self.writer().write_lineage(&append, Some(lineage))
+        self.writer().write(&append)
     }
 
     /// Prepares for a state from a peer, before Raft runs. `source` is that peer's lineage. False, and nothing changes,
@@ -46,25 +47,12 @@ impl Log {
         };
         if self.term(index.0)? != Some(term.0) {
             let append = Append {
+                lineage: Some(Box::new(next)),
                 must_sync: true,
                 ..Append::default()
             };
-            self.writer().write_lineage(&append, Some(next))?;
+            self.writer().write(&append)?;
         }
         Ok(true)
-    }
-}
-
-impl LogWriter {
-    /// Writes a batch, and a changed lineage in the same record.
-    pub(crate) fn write_lineage(
-        &mut self,
-        append: &Append,
-        lineage: Option<Lineage>,
-    ) -> Result<(), LogError> {
-        self.write_with(
-            append,
-            lineage.map(|it| (LINEAGE_KEY, it.to_bytes())).as_slice(),
-        )
     }
 }

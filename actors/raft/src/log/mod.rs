@@ -104,6 +104,9 @@ pub struct LogConfig {
     pub segment_bytes: u64,
     /// Total size from which truncated segments are removed.
     pub purge_threshold_bytes: u64,
+    /// Whether large records are compressed from now on. By default they are in a log of format 3. A log that
+    /// compresses gets that format with its identity or its next incarnation.
+    pub compresses: Option<bool>,
 }
 
 impl LogConfig {
@@ -114,6 +117,7 @@ impl LogConfig {
             fsync: true,
             segment_bytes: limits::SEGMENT_BYTES,
             purge_threshold_bytes: limits::PURGE_THRESHOLD_BYTES,
+            compresses: None,
         }
     }
 }
@@ -163,20 +167,12 @@ impl std::fmt::Debug for Log {
 impl Log {
     /// Opens the log, or makes an empty one.
     pub fn open(config: LogConfig) -> Result<Self, LogError> {
-        Self::open_with(config, None)
+        Self::open_checked(config, |_| Ok(()))
     }
 
-    /// As [`open`](Self::open). `compresses` says whether large records are compressed from now on. By default they are
-    /// in a log of format 3. A log that compresses gets that format with its identity or its next incarnation.
-    pub fn open_with(config: LogConfig, compresses: Option<bool>) -> Result<Self, LogError> {
-        Self::open_checked(config, compresses, |_| Ok(()))
-    }
-
-    /// As [`open_with`](Self::open_with). `check` sees the log before any repair, and its error leaves all segments
-    /// unchanged.
+    /// As [`open`](Self::open). `check` sees the log before any repair, and its error leaves all segments unchanged.
     pub fn open_checked<E: From<LogError>>(
         config: LogConfig,
-        compresses: Option<bool>,
         check: impl FnOnce(&Self) -> Result<(), E>,
     ) -> Result<Self, E> {
         let dir = config.dir.clone();
@@ -193,7 +189,9 @@ impl Log {
         let files = files::LogFiles::writable(&segments);
         let member = files.member.clone();
         let version = segments.last().and_then(|newest| newest.version);
-        let compresses = compresses.unwrap_or(version == Some(state::FORMAT_VERSION_COMPRESSED));
+        let compresses = config
+            .compresses
+            .unwrap_or(version == Some(state::FORMAT_VERSION_COMPRESSED));
         let engine = open_engine(&config, &dir, files, compresses)?;
         sync_dir(&dir)?;
         if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
@@ -297,12 +295,8 @@ impl Log {
 
     /// Begins the log of a new cluster: one committed conf change of term 1 for each founder, in order of
     /// their ids, as etcd does it. So every founder has the same log without having talked to the others.
-    pub fn bootstrap(&mut self, bootstrap: &Bootstrap) -> Result<(), LogError> {
-        self.bootstrap_with(bootstrap, Inherited::default())
-    }
-
-    /// The same, and stores `inherited` in the same record.
-    pub fn bootstrap_with(
+    /// `inherited` is stored in the same record.
+    pub fn bootstrap(
         &mut self,
         bootstrap: &Bootstrap,
         inherited: Inherited,
@@ -345,7 +339,7 @@ impl Log {
         };
         let mut notes = vec![(state::IDENTITY_KEY, bootstrap.identity.encode(self.version))];
         notes.extend((inherited != Inherited::default()).then(|| inherited.note()));
-        self.writer().write_with(&append, &notes)?;
+        self.writer().write_notes(&append, &notes)?;
         self.load().map(|_version| ())
     }
 
@@ -471,7 +465,7 @@ impl Log {
             must_sync: true,
             ..Append::default()
         };
-        self.writer().write_with(&append, &notes)?;
+        self.writer().write_notes(&append, &notes)?;
         Ok(self.incarnation)
     }
 

@@ -20,6 +20,6 @@ impl Log {
             ..Append::default()
         };
         let note = (PRIVATE_KEY_KEY, fresh.to_vec());
-        self.writer().write_with(&append, &[note]).map(|()| fresh)
+        self.writer().write_notes(&append, &[note]).map(|()| fresh)
     }
 }

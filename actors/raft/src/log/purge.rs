@@ -193,12 +193,17 @@ mod tests {
     #[test]
     fn p11_entries_need_their_full_size_once_compression_is_off() {
         let dir = tempfile::tempdir().unwrap();
-        let open =
-            |compresses| Log::open_with(LogConfig::new(dir.path()), Some(compresses)).unwrap();
+        let open = |compresses| {
+            Log::open(LogConfig {
+                compresses: Some(compresses),
+                ..LogConfig::new(dir.path())
+            })
+            .unwrap()
+        };
         let (cluster, member) = (rusd_messages::ClusterId(1), rusd_messages::MemberId(1));
         let (identity, members) = (Identity { cluster, member }, Vec::new());
         open(true)
-            .bootstrap(&Bootstrap { identity, members })
+            .bootstrap(&Bootstrap { identity, members }, Default::default())
             .unwrap();
         let mut append = Append::default();
         append.entries.push(Entry {

@@ -39,6 +39,8 @@ pub struct Append {
     pub resets: bool,
     /// Why this member may take no part any more; empty if it may.
     pub lost: Option<String>,
+    /// The lineage, if it changed.
+    pub lineage: Option<Box<Lineage>>,
     /// Whether anybody waits for it to survive a power loss.
     pub must_sync: bool,
 }
@@ -71,12 +73,7 @@ impl Append {
             && self.conf.is_none()
             && self.truncate.is_none()
             && self.lost.is_none()
-    }
-
-    /// Whether the Raft thread may write it itself. Truncations go to the thread that can have segments
-    /// removed.
-    pub(crate) fn fits_inline(&self, bytes_max: usize) -> bool {
-        self.entry_bytes <= bytes_max && self.truncate.is_none()
+            && self.lineage.is_none()
     }
 
     /// Joins what comes later to what has not been written yet.
@@ -94,6 +91,7 @@ impl Append {
         self.conf = later.conf.or(self.conf.take());
         self.truncate = later.truncate.or(self.truncate);
         self.lost = later.lost.or(self.lost.take());
+        self.lineage = later.lineage.or(self.lineage.take());
         self.resets |= later.resets;
         self.must_sync |= later.must_sync;
     }
@@ -154,11 +152,11 @@ impl LogWriter {
 
     /// Writes a batch, and syncs it if it must be. A sync that fails ends the process on the spot.
     pub fn write(&mut self, append: &Append) -> Result<(), LogError> {
-        self.write_with(append, &[])
+        self.write_notes(append, &[])
     }
 
     /// Writes a batch together with what changes at a start only.
-    pub(super) fn write_with(
+    pub(super) fn write_notes(
         &mut self,
         append: &Append,
         notes: &[(&[u8], Vec<u8>)],
@@ -191,6 +189,9 @@ impl LogWriter {
         }
         if let Some(lost) = &append.lost {
             put(state::LOST_KEY, lost.clone().into_bytes())?;
+        }
+        if let Some(lineage) = &append.lineage {
+            put(state::LINEAGE_KEY, lineage.to_bytes())?;
         }
         if let Some(index) = compaction(&self.engine, append) {
             batch.add_command(REGION, Command::Compact { index });
@@ -266,7 +267,7 @@ pub(crate) fn failed(error: &LogError) -> ! {
 /// The thread that writes while the Raft thread collects the next batch, and the one that removes old segments.
 #[derive(Debug)]
 pub struct WriterThread {
-    appends: flume::Sender<(Append, Option<Lineage>)>,
+    appends: flume::Sender<Append>,
     writer: JoinHandle<()>,
     brief: Arc<BriefWait>,
 }
@@ -275,16 +276,16 @@ impl WriterThread {
     /// Starts it. Each batch is answered at `persisted`.
     pub fn start(mut writer: LogWriter, persisted: Port<Persisted>) -> std::io::Result<Self> {
         // Room for one: the core has one write in flight.
-        let (appends, queue) = flume::bounded::<(Append, _)>(1);
+        let (appends, queue) = flume::bounded::<Append>(1);
         let purger = Purger::start(writer.another(), writer.member.0.get().cloned())?;
         let brief = Arc::<BriefWait>::default();
         let waiter = brief.clone();
         let thread = std::thread::Builder::new()
             .name("log-writer".to_owned())
             .spawn(move || {
-                for (append, lineage) in queue {
+                for append in queue {
                     let began = Instant::now();
-                    if let Err(error) = writer.write_lineage(&append, lineage) {
+                    if let Err(error) = writer.write(&append) {
                         failed(&error);
                     }
                     if !waiter.finish(began.elapsed()) {
@@ -308,18 +309,14 @@ impl WriterThread {
 
     /// Hands over a batch. The one before it must have been answered.
     pub fn append(&self, append: Append) {
-        self.append_with(append, None);
-    }
-
-    pub(crate) fn append_with(&self, append: Append, lineage: Option<Lineage>) {
-        if self.appends.send((append, lineage)).is_err() {
+        if self.appends.send(append).is_err() {
             panic!("the log writer has stopped");
         }
     }
 
     /// As [`append`](Self::append), with a brief wait. True if the batch is durable; it is then not answered.
-    pub(crate) fn append_and_wait(&self, append: Append, lineage: Option<Lineage>) -> bool {
-        self.brief.wait(|| self.append_with(append, lineage))
+    pub(crate) fn append_and_wait(&self, append: Append) -> bool {
+        self.brief.wait(|| self.append(append))
     }
 
     /// Waits until everything is written and the files are closed.

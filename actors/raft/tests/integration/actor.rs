@@ -8,20 +8,17 @@ use crate::common;
 use actix::{Arbiter, System};
 use bytes::Bytes;
 use common::*;
-use rusd_messages::cells::connections::Connections;
-use rusd_messages::leadership::LeaderCommand;
 use rusd_messages::mvcc::{Apply, EntryKind};
 use rusd_messages::raft::{
     Applied, ConfApplied, EnginePersisted, Propose, ReadIndex, TransferLeader,
 };
-use rusd_messages::vetting::PeerInput;
+use rusd_messages::{Clock, MemoryBudget, Stop, Tick};
 use rusd_messages::{
     Index, MemberId, Pending, Port, Probe, RaftStatus, Reply, RequestId, Role, RoleChanged,
 };
-use rusd_messages::{Stop, Tick};
 use rusd_proto::etcdserverpb::{InternalRaftRequest, PutRequest};
 use rusd_proto::{ApplyReply, ApplyResult, EtcdError, request};
-use rusd_raft::{Bootstrap, Links, Log, LogConfig, Ports, RaftConfig, start};
+use rusd_raft::{Bootstrap, Links, Log, LogConfig, Ports, mailbox, start};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,13 +28,9 @@ const LONG: Duration = Duration::from_secs(30);
 /// A server's worth of neighbours around one Raft actor.
 struct Node {
     ports: Ports,
-    deferring: Ports,
     apply: Probe<Apply>,
     roles: Probe<RoleChanged>,
     role_changed: Port<RoleChanged>,
-    commands: Port<LeaderCommand>,
-    peer_inputs: Port<PeerInput>,
-    connections: Arc<Connections>,
     status: Arc<RaftStatus>,
     arbiter: Arbiter,
     applied: u64,
@@ -52,35 +45,29 @@ impl Node {
     fn start_as(bootstrap: &Bootstrap, dir: &Path, applied: u64) -> Self {
         let mut log = Log::open(LogConfig::new(dir)).unwrap();
         if log.identity().is_none() {
-            log.bootstrap(bootstrap).unwrap();
+            log.bootstrap(bootstrap, Default::default()).unwrap();
         }
         let status = Arc::new(RaftStatus::default());
         let (writer, lineage) = (log.writer(), log.lineage().unwrap());
         let log = (log.into_tail(), lineage);
-        let core = admitted_core(core_config(applied, 7), log, status.clone(), None).unwrap();
+        let core = admitted_core(core_config(applied, 7), log, status.clone(), 0).unwrap();
         let arbiter = Arbiter::new();
         let (apply, apply_probe) = Port::probe(1_000);
         let (role_changed, roles) = Port::probe(1_000);
-        let started = start(&arbiter.handle(), core, writer, RaftConfig::default()).unwrap();
-        let deferring = started.deferring_ports();
-        let (commands, peer_inputs) = (started.leader_commands(), started.peer_inputs());
-        let connections = Arc::<Connections>::default();
-        started.observe_peers(connections.clone(), None);
-        let ports = started.connect(Links {
+        let (mailbox, ports) = mailbox(&MemoryBudget::AMPLE);
+        let links = Links {
             apply,
             role_changed: vec![role_changed.clone()],
             send_snapshot: Port::probe(1).0,
             outbox: Arc::default(),
-        });
+            clock: Clock::start(),
+        };
+        start((mailbox, &ports), &arbiter.handle(), core, writer, links).unwrap();
         Self {
             ports,
-            deferring,
             apply: apply_probe,
             roles,
             role_changed,
-            commands,
-            peer_inputs,
-            connections,
             status,
             arbiter,
             applied,
@@ -141,7 +128,7 @@ impl Node {
         );
         let (reply, pending) = Reply::channel();
         self.ports
-            .propose
+            .propose_in_order
             .tell(Propose {
                 id: RequestId(id),
                 data,
@@ -287,7 +274,6 @@ fn deferred_credits_never_hold_up_entries_and_are_taken_before_the_next_input() 
     let dir = tempfile::tempdir().unwrap();
     with_system(|| {
         let mut node = Node::start(dir.path(), 0);
-        node.ports = node.deferring.clone();
         node.wait_for_leadership();
         let ask = |node: &Node| {
             let (reply, pending) = Reply::channel();
@@ -297,6 +283,7 @@ fn deferred_credits_never_hold_up_entries_and_are_taken_before_the_next_input() 
         // No tick comes, so only credits can release the entries beyond the first credits.
         let count = 2 * rusd_raft::limits::APPLY_CREDIT_ENTRIES as u64;
         let last = node.applied + count;
+        node.ports.propose_in_order = node.ports.propose.clone();
         let _pending: Vec<_> = (1..=count).map(|id| node.propose(id)).collect();
         while ask(&node) < last {}
         while node.applied < last {

@@ -5,7 +5,7 @@ use raft::eraftpb::Entry;
 use raft::{GetEntriesContext, Storage};
 use rusd_messages::lineage::Lineage;
 use rusd_messages::participation::Ruling;
-use rusd_messages::{ClusterId, Index, MemberId, RaftStatus};
+use rusd_messages::{ClusterId, Index, MemberId, MemoryBudget, RaftStatus};
 use rusd_proto::Incarnation;
 use rusd_proto::etcdserverpb::Member;
 use rusd_raft::log::{Append, LogTail, Vote};
@@ -25,6 +25,8 @@ pub const PEER_PROCESS: Incarnation = Incarnation {
 
 /// The default settings of a server. `incarnation` tells its starts apart.
 pub fn core_config(applied: u64, incarnation: u64) -> CoreConfig {
+    let mut vetting = VettingConfig::default();
+    (vetting.incarnation.mark, vetting.previous) = (incarnation, Some(PEER_PROCESS));
     CoreConfig {
         member: MEMBER,
         applied: Index(applied),
@@ -33,9 +35,13 @@ pub fn core_config(applied: u64, incarnation: u64) -> CoreConfig {
         pre_vote: true,
         initial_election_tick_advance: true,
         members: Vec::new(),
-        incarnation,
+        vetting,
         catch_up_entries: 5_000,
         priority_requests: false,
+        inline_append: true,
+        read_lease: false,
+        has_promised: false,
+        budget: MemoryBudget::AMPLE.raft,
     }
 }
 
@@ -44,12 +50,9 @@ pub fn admitted_core(
     config: CoreConfig,
     log: (LogTail, Lineage),
     status: Arc<RaftStatus>,
-    promised_ms: Option<u64>,
+    now_ms: u64,
 ) -> Result<Core, StartError> {
-    let mut vetting = VettingConfig::default();
-    vetting.previous = Some(PEER_PROCESS);
-    let now_ms = promised_ms.unwrap_or(0);
-    let mut core = Core::for_server(config, log, status, vetting, promised_ms.is_some(), now_ms)?;
+    let mut core = Core::new(config, log, status, now_ms)?;
     core.ruled(Ruling::Admitted);
     Ok(core)
 }
@@ -72,7 +75,7 @@ pub fn bootstrap() -> Bootstrap {
 /// A new log with its founder entry.
 pub fn new_log(dir: &Path) -> Log {
     let mut log = Log::open(LogConfig::new(dir)).unwrap();
-    log.bootstrap(&bootstrap()).unwrap();
+    log.bootstrap(&bootstrap(), Default::default()).unwrap();
     log
 }
 

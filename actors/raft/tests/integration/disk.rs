@@ -39,6 +39,9 @@ impl Disk {
         if let Some(conf) = &append.conf {
             self.conf = Conf::clone(conf);
         }
+        if let Some(lineage) = &append.lineage {
+            self.lineage = Lineage::clone(lineage);
+        }
         if let Some(truncated) = append.truncate {
             self.truncated = truncated;
             self.entries = self.entries.split_off(&(truncated.index + 1));

@@ -13,13 +13,15 @@ use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use rusd_messages::mvcc::{Apply, EntryKind};
 use rusd_messages::participation::Ruling;
 use rusd_messages::raft::{EnginePersisted, Propose, ReadIndex};
-use rusd_messages::{Index, MemberId, MemoryLimit, Pending, RaftStatus, Reply, RequestId};
+use rusd_messages::{
+    Index, MemberId, MemoryBudget, MemoryLimit, Pending, RaftStatus, Reply, RequestId,
+};
 use rusd_proto::conf_change::{Change, ConfChange};
 use rusd_proto::etcdserverpb::{InternalRaftRequest, Member, PutRequest};
 use rusd_proto::{EtcdError, request};
 use rusd_raft::core::Effect;
 use rusd_raft::log::Truncated;
-use rusd_raft::{Core, Refusal, limits};
+use rusd_raft::{Core, CoreConfig, Refusal, limits};
 use std::sync::Arc;
 
 const ME: u64 = 0xa1;
@@ -39,10 +41,20 @@ impl Node {
     }
 
     fn on(disk: SharedDisk, applied: Index, incarnation: u64) -> Self {
-        let config = core_config(applied.0, incarnation);
+        Self::start(disk, core_config(applied.0, incarnation))
+    }
+
+    /// One of three voters, in a process with a memory limit.
+    fn within(bytes: u64) -> Self {
+        let mut config = core_config(0, 1);
+        config.budget = MemoryBudget::of(MemoryLimit::of_bytes(bytes)).raft;
+        Self::start(SharedDisk::founded(vec![ME, 0xa2, 0xa3]), config)
+    }
+
+    fn start(disk: SharedDisk, config: CoreConfig) -> Self {
         let status = Arc::new(RaftStatus::default());
         let mut node = Self {
-            core: admitted_core(config, disk.open(), status.clone(), None).unwrap(),
+            core: admitted_core(config, disk.open(), status.clone(), 0).unwrap(),
             status,
             disk,
             applies: true,
@@ -378,8 +390,7 @@ fn membership_changes_keep_their_bytes() {
 /// raft-rs does not reset its count of uncommitted bytes when a leader steps down.
 #[test]
 fn a_leader_that_is_deposed_with_a_full_uncommitted_log_forwards_proposals() {
-    let mut node = Node::new(&[ME, 0xa2, 0xa3], 1);
-    node.core.limit_memory(MemoryLimit::of_bytes(256 << 20));
+    let mut node = Node::within(256 << 20);
     node.lead(&[0xa2]);
     for id in 1..=10 {
         node.propose(id, 1 << 20);
@@ -599,9 +610,7 @@ fn a_member_that_rusdutl_restored_follows_a_leader_that_etcdutl_restored() {
 }
 
 fn small_node() -> Node {
-    let mut node = Node::new(&[ME, 0xa2, 0xa3], 1);
-    node.core.limit_memory(MemoryLimit::of_bytes(128 << 20));
-    node
+    Node::within(128 << 20)
 }
 
 /// raft-rs hands out one committed entry with every ready, even if none is wanted.

@@ -43,7 +43,7 @@ fn a_log_is_set_up_only_once() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = new_log(dir.path());
     assert!(matches!(
-        log.bootstrap(&bootstrap()),
+        log.bootstrap(&bootstrap(), Default::default()),
         Err(LogError::AlreadyBootstrapped { .. })
     ));
 }
@@ -132,8 +132,12 @@ fn compressible(first: u64, count: u64, bytes: usize) -> Vec<raft::eraftpb::Entr
 }
 
 fn new_compressed_log(dir: &Path) -> Log {
-    let mut log = Log::open_with(LogConfig::new(dir), Some(true)).unwrap();
-    log.bootstrap(&bootstrap()).unwrap();
+    let mut log = Log::open(LogConfig {
+        compresses: Some(true),
+        ..LogConfig::new(dir)
+    })
+    .unwrap();
+    log.bootstrap(&bootstrap(), Default::default()).unwrap();
     log
 }
 
@@ -142,14 +146,24 @@ fn a_log_keeps_its_format_until_a_start_asks_for_compression() {
     let dir = tempfile::tempdir().unwrap();
     drop(new_log(dir.path()));
     // A start that is refused begins no incarnation.
-    drop(Log::open_with(LogConfig::new(dir.path()), Some(true)).unwrap());
+    drop(
+        Log::open(LogConfig {
+            compresses: Some(true),
+            ..LogConfig::new(dir.path())
+        })
+        .unwrap(),
+    );
     let stored_bytes = || {
         let bytes = fs::read(&segments(dir.path())[0]).unwrap();
         segment::verify(&bytes, 1, true).unwrap().valid_bytes
     };
     let mut written = Vec::new();
     let shrinks = [None, Some(true), None, Some(false), None].map(|compresses| {
-        let mut log = Log::open_with(LogConfig::new(dir.path()), compresses).unwrap();
+        let mut log = Log::open(LogConfig {
+            compresses,
+            ..LogConfig::new(dir.path())
+        })
+        .unwrap();
         log.begin_incarnation(7).unwrap();
         let (before, batch) = (
             stored_bytes(),
@@ -416,7 +430,7 @@ fn many_segments(dir: &Path) -> u64 {
         ..LogConfig::new(dir)
     };
     let mut log = Log::open(config).unwrap();
-    log.bootstrap(&bootstrap()).unwrap();
+    log.bootstrap(&bootstrap(), Default::default()).unwrap();
     let mut writer = log.writer();
     for batch in 0..40 {
         writer
@@ -469,7 +483,7 @@ fn a_log_whose_newest_segments_are_gone_does_not_start_below_the_engine() {
 
 fn start_error(applied: u64, tail: LogTail) -> StartError {
     let log = (tail, Default::default());
-    admitted_core(core_config(applied, 1), log, Default::default(), None).unwrap_err()
+    admitted_core(core_config(applied, 1), log, Default::default(), 0).unwrap_err()
 }
 
 #[test]
@@ -481,7 +495,7 @@ fn truncation_removes_segments_and_survives_restarts() {
         ..LogConfig::new(dir.path())
     };
     let mut log = Log::open(config.clone()).unwrap();
-    log.bootstrap(&bootstrap()).unwrap();
+    log.bootstrap(&bootstrap(), Default::default()).unwrap();
     let mut writer = log.writer();
     let mut most = 0;
     for batch in 0..100u64 {
@@ -554,7 +568,7 @@ fn a_log_without_sync_is_as_good_after_a_killed_process() {
         ..LogConfig::new(&live)
     })
     .unwrap();
-    log.bootstrap(&bootstrap()).unwrap();
+    log.bootstrap(&bootstrap(), Default::default()).unwrap();
     log.writer().write(&append(entries(2, 5, 10))).unwrap();
     snapshot_of(&live, &killed);
     assert_eq!(Log::open(LogConfig::new(&killed)).unwrap().last_index(), 6);

@@ -89,7 +89,7 @@ impl World {
     }
 
     fn start(disk: &SharedDisk, applied: u64) -> Core {
-        admitted_core(core_config(applied, 1), disk.open(), Arc::default(), None).unwrap()
+        admitted_core(core_config(applied, 1), disk.open(), Arc::default(), 0).unwrap()
     }
 
     fn take(&mut self, step: &Step) {
@@ -159,7 +159,7 @@ impl World {
                 Effect::Send(messages) => {
                     panic!("a sole voter has nobody to talk to: {messages:?}")
                 }
-                Effect::RoleChanged(_) | Effect::Stopped(_) => {}
+                Effect::RoleChanged(_) | Effect::Transferred(_) | Effect::Stopped(_) => {}
                 Effect::LostData(lost) => panic!("{lost}"),
             }
         }

@@ -38,7 +38,7 @@ fn purge_all(log: &Log, dir: &Path) {
 /// The entries through 11 are in the rewrite queue.
 fn rewritten(dir: &Path) -> Log {
     let mut log = open(dir);
-    log.bootstrap(&bootstrap()).unwrap();
+    log.bootstrap(&bootstrap(), Default::default()).unwrap();
     log.writer().write(&append(entries(2, 10, 10))).unwrap();
     purge_all(&log, dir);
     log

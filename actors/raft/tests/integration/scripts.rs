@@ -35,6 +35,7 @@ struct World {
     incarnation: u64,
     votes_at_once: bool,
     has_promised: bool,
+    read_lease: bool,
     /// How far the clock is ahead of the last tick.
     paused_ms: u64,
     refusals: Refusals,
@@ -95,18 +96,12 @@ impl World {
             pre_vote: !self.votes_at_once,
             members: self.members.clone(),
             priority_requests: priority,
+            read_lease: self.read_lease,
+            has_promised: self.has_promised,
             ..core_config(applied, self.incarnation)
         };
-        let (status, promised_ms) = (
-            self.status.clone(),
-            self.has_promised.then_some(self.now_ms),
-        );
-        self.core = Some(admitted_core(
-            config,
-            self.disk.open(),
-            status,
-            promised_ms,
-        )?);
+        let (log, status) = (self.disk.open(), self.status.clone());
+        self.core = Some(admitted_core(config, log, status, self.now_ms)?);
         Ok(())
     }
 
@@ -193,6 +188,7 @@ impl World {
                     )
                     .unwrap();
                 }
+                Effect::Transferred(reply) => reply.send(Ok(())),
                 Effect::Stopped(reply) => {
                     reply.send(());
                     writeln!(out, "stopped").unwrap();
@@ -396,6 +392,7 @@ impl World {
         let mut args = command.consume_args();
         let members = args.take_key("members").map(|names| names.split(','));
         self.members = members.into_iter().flatten().map(voter).collect();
+        self.read_lease = args.take_key("lease").is_some();
         self.has_promised = args.take_key("promised").is_some();
         // A new cluster, with this member a1.
         if command.name == "start" {
@@ -503,7 +500,6 @@ impl World {
             kind @ ("pause-log" | "resume-log") => {
                 self.status.vitals.appends_paused.set(kind == "pause-log");
             }
-            "enable-lease" => self.core().enable_read_lease(),
             "announces" => {
                 for name in std::iter::from_fn(|| args.next_pos()) {
                     self.core()

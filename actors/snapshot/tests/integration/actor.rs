@@ -3,12 +3,13 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use rusd_messages::peers::SendSnapshot;
-use rusd_messages::raft::PeerReport;
+use rusd_messages::raft::PeerEvent;
 use rusd_messages::snapshot::{
     AcceptImage, Attempt, Attempted, CatchUp, CatchUpStatus, Failure, FailureKind, FindPin,
     FoundPin, ImageRefused, Outcome, PageRead, Progress, Rescue, RescueStep, StartFetch, StartSend,
     Step,
 };
+use rusd_messages::vetting::PeerInput;
 use rusd_messages::{
     Dropped, Index, MemberId, Pending, Port, Probe, RaftStatus, Reply, Stop, Term, Tick,
 };
@@ -25,7 +26,7 @@ const PEER: MemberId = MemberId(2);
 
 struct World {
     ports: Ports,
-    reports: Probe<PeerReport>,
+    reports: Probe<PeerInput>,
     sends: Probe<StartSend>,
     fetches: Probe<StartFetch>,
 }
@@ -107,18 +108,19 @@ fn a_request_of_raft_starts_the_transport_and_its_result_is_reported() {
             let attempted = |reply| Attempted { id, attempt, reply };
             assert_eq!(ask(&world.ports.attempted, attempted).wait(), Ok(false));
         };
-        let report = |arrived| {
-            let member = PEER;
-            Some(PeerReport::Snapshot { member, arrived })
+        let report = |arrived| Some((PEER, PeerEvent::SnapshotSent { arrived }));
+        let reported = || match world.reports.wait(TIMEOUT)? {
+            PeerInput::Event(member, event) => Some((member, event)),
+            other => panic!("{other:?}"),
         };
         send(Attempt::Arrived);
-        assert_eq!(world.reports.wait(TIMEOUT), report(true));
+        assert_eq!(reported(), report(true));
 
         send(Attempt::Failed(FailureKind::Other));
         world.tick(499);
-        assert_eq!(world.reports.next(), None);
+        assert!(world.reports.next().is_none());
         world.tick(500);
-        assert_eq!(world.reports.next(), report(false));
+        assert_eq!(reported(), report(false));
     });
 }
 

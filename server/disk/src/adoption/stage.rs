@@ -158,7 +158,10 @@ impl Checked {
             conf: rusd_etcd_files::conf_state(&state.members().configuration()),
             incarnation,
         };
-        let mut log = Log::open_with(LogConfig::new(self.places.staged_log()), Some(compresses))?;
+        let mut log = Log::open(LogConfig {
+            compresses: Some(compresses),
+            ..LogConfig::new(self.places.staged_log())
+        })?;
         let entries = self.adoptee.entries();
         log.import(imported, entries.map(|entry| entry.map_err(Failure::from)))?;
         Ok(log)

@@ -31,7 +31,8 @@ impl Member {
             member: MemberId(2),
         };
         let members = Vec::new();
-        log.bootstrap(&Bootstrap { identity, members }).unwrap();
+        log.bootstrap(&Bootstrap { identity, members }, Default::default())
+            .unwrap();
         let mut keeper = Keeper::new(&dir, &log);
         keeper.advance();
         Self {

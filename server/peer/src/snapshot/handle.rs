@@ -2,9 +2,9 @@
 
 use super::fetch::FetchError;
 use actix_rt::{Arbiter, System};
-use rusd_messages::raft::PeerReport;
 use rusd_messages::snapshot::{Failure, Outcome, Progress, StartFetch, StartSend, Step};
 use rusd_messages::ticker::StartTicking;
+use rusd_messages::vetting::PeerInput;
 use rusd_messages::{Clock, Delivery, Port, Reply, fatal};
 use rusd_snapshot::{Links, Ports};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub(super) trait Worker {
 
 impl Handle {
     /// For the actor with these ports. Also returns the actor's links to Raft and to the transport.
-    pub fn new(ports: Ports, report: Port<PeerReport>) -> (Self, Links) {
+    pub fn new(ports: Ports, report: Port<PeerInput>) -> (Self, Links) {
         let (send, sends) = Port::to_thread("snapshot_start_send", 1);
         let (fetch, fetches) = Port::to_thread("snapshot_start_fetch", 1);
         let handle = Self {

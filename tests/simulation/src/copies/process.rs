@@ -2,7 +2,7 @@
 
 use super::transport::Links;
 use super::{Bug, Scenario, World};
-use crate::disk::{LogDisk, Record};
+use crate::disk::LogDisk;
 use crate::network::{id, row};
 use crate::vetting;
 use prost::Message as _;
@@ -10,11 +10,14 @@ use rusd_members::participation::{self, Participation, ParticipationConfig};
 use rusd_messages::lineage::Lineage;
 use rusd_messages::mvcc::{CommittedEntry, EntryKind};
 use rusd_messages::raft::{EnginePersisted, OfferSnapshot, Propose, ReadIndex};
-use rusd_messages::{Index, MemberId, Pending, Published, RaftStatus, Reply, RequestId, Term};
+use rusd_messages::{
+    Index, MemberId, MemoryBudget, Pending, Published, RaftStatus, Reply, RequestId, Term,
+};
 use rusd_proto::etcdserverpb::InternalRaftRequest;
 use rusd_proto::membershippb::ClusterMemberAttrSetRequest;
 use rusd_proto::{EtcdError, Incarnation, admission, request};
 use rusd_raft::core::{Effect, LostData};
+use rusd_raft::log::Append;
 use rusd_raft::{Core, CoreConfig};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
@@ -107,7 +110,7 @@ pub(super) struct Process {
     pub(super) status: Arc<RaftStatus>,
     pub(super) participation: Participation,
     pub(super) links: Links,
-    writing: Option<Record>,
+    writing: Option<Append>,
     staged: Option<(State, Pending<bool>)>,
     read: Option<Read>,
     /// When the last read began that it has served.
@@ -130,9 +133,13 @@ impl Process {
             pre_vote: world.pre_vote,
             initial_election_tick_advance: true,
             members: volume.state.published.members.clone(),
-            incarnation: incarnation.mark,
+            vetting,
             catch_up_entries: 2,
             priority_requests: false,
+            inline_append: true,
+            read_lease: false,
+            has_promised: false,
+            budget: MemoryBudget::AMPLE.raft,
         };
         let (tail, mut lineage) = volume.log.open();
         match world.bug {
@@ -141,7 +148,7 @@ impl Process {
             _ => {}
         }
         let (log, now_ms) = ((tail, lineage), world.now_ms);
-        let raft = Core::for_server(config, log, status.clone(), vetting, false, now_ms).unwrap();
+        let raft = Core::new(config, log, status.clone(), now_ms).unwrap();
         // The log is then not kept for lagging members.
         status.set_retained_bytes_max(Some(0));
         let config = ParticipationConfig {
@@ -188,8 +195,8 @@ impl Process {
 
     fn sync(&mut self, volume: &mut Volume) {
         if let Some(record) = self.writing.take() {
-            let ready = record.0.ready;
-            volume.log.write_record(record);
+            let ready = record.ready;
+            volume.log.write(record);
             volume.log.sync();
             self.raft.persisted(ready);
         }
@@ -201,7 +208,7 @@ impl Process {
         self.raft.drive(&mut effects);
         for effect in effects {
             match effect {
-                Effect::Append(append) => self.writing = Some((append, self.raft.take_lineage())),
+                Effect::Append(append) => self.writing = Some(append),
                 Effect::Send(messages) => self.links.outbox.extend(messages),
                 Effect::Apply(apply) => apply
                     .entries
@@ -230,7 +237,7 @@ impl Process {
                     });
                     volume.is_refused = true;
                 }
-                Effect::RoleChanged(_) | Effect::Stopped(_) => {}
+                Effect::RoleChanged(_) | Effect::Transferred(_) | Effect::Stopped(_) => {}
             }
         }
         let synced = &self.status.synced;

@@ -20,8 +20,8 @@ use rusd_messages::mvcc::{CommittedEntry, EntryKind};
 use rusd_messages::participation::Ruling;
 use rusd_messages::raft::{Propose, ReadIndex, TransferLeader};
 use rusd_messages::{
-    Index, LeaseId, LiveLeases, MemberId, Pending, RaftStatus, Reply, RequestId, Role, RoleChanged,
-    Term,
+    Index, LeaseId, LiveLeases, MemberId, MemoryBudget, Pending, RaftStatus, Reply, RequestId,
+    Role, RoleChanged, Term,
 };
 use rusd_proto::etcdserverpb::{InternalRaftRequest, LeaseGrantRequest};
 use rusd_proto::{EtcdError, Incarnation, request};
@@ -92,9 +92,13 @@ impl Member {
             pre_vote: !world.plan.lacks_pre_vote,
             initial_election_tick_advance: true,
             members: Vec::new(),
-            incarnation: vetting.incarnation.mark,
+            vetting,
             catch_up_entries: 5_000,
             priority_requests: false,
+            inline_append: true,
+            read_lease: false,
+            has_promised: false,
+            budget: MemoryBudget::AMPLE.raft,
         };
         let leases = LeaseConfig {
             election_timeout_ms: ELECTION_MS,
@@ -102,8 +106,7 @@ impl Member {
             checkpoint_interval_ms: None,
             passes_times: true,
         };
-        let mut raft =
-            Core::for_server(config, log.open(), status.clone(), vetting, false, 0).unwrap();
+        let mut raft = Core::new(config, log.open(), status.clone(), 0).unwrap();
         raft.ruled(Ruling::Admitted);
         let peers: BTreeSet<_> = (0..world.plan.size())
             .filter(|it| *it != at)
@@ -372,6 +375,7 @@ impl Member {
                         .iter()
                         .for_each(|it| self.apply(it, now_ms, world));
                 }
+                Effect::Transferred(reply) => reply.send(Ok(())),
                 Effect::RoleChanged(role) => self.change_role(role, now_ms, world),
                 other => panic!("unexpected {other:?}"),
             }

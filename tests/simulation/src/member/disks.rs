@@ -1,12 +1,13 @@
 //! What survives the process of a member, and what goes wrong with it.
 
 use crate::clock::Micros;
-use crate::disk::{LogDisk, Record};
+use crate::disk::LogDisk;
 use crate::engine::{LeftOut, VirtualEngine};
 use crate::host::Host;
 use crate::planted::Planted;
 use rusd_messages::{MemberId, fatal};
 use rusd_proto::Incarnation;
+use rusd_raft::log::Append;
 use rusd_raft::log::Truncated;
 use rusd_snapshot::recovery::{self, Applied, CheckpointFit, LogRange, Recovery, Store};
 use rusd_state::StateMachine;
@@ -119,7 +120,7 @@ impl Disks {
     }
 
     /// Power is lost while a batch is being written to the log.
-    pub fn crash(&mut self, in_flight: Option<Record>, host: &mut Host) {
+    pub fn crash(&mut self, in_flight: Option<Append>, host: &mut Host) {
         self.set_fault(None);
         let lucky = self.log.crash(in_flight, &mut host.random);
         host.checks.consensus.written(self.id, &lucky);

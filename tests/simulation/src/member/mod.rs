@@ -151,7 +151,6 @@ impl Process {
             ticking: [false; PARTIES],
             machine_ticked_ms: None,
         };
-        process.start_read_lease(disks, host);
         process.mvcc_restored(host);
         process.wake_engine_writer(host);
         host.at(host.now_us(), Input::DriveRaft);

@@ -4,15 +4,15 @@ use super::message::{Input, Message};
 use super::{Disks, ELECTION_MS, HEARTBEAT_MS, Process, extensions, is_early};
 use crate::checks::consensus;
 use crate::clock::Micros;
-use crate::disk::Record;
 use crate::host::Host;
 use crate::network::{Party, row};
 use crate::planted::Planted;
 use rusd_messages::leadership::LeaderCommand;
 use rusd_messages::raft::TransferLeader;
-use rusd_messages::{RaftStatus, Reply, fatal};
+use rusd_messages::{MemoryBudget, RaftStatus, Reply, fatal};
 use rusd_proto::etcdserverpb::Member;
 use rusd_raft::core::{Counts, Effect};
+use rusd_raft::log::Append;
 use rusd_raft::vetting::VettingConfig;
 use rusd_raft::{Core, CoreConfig};
 use rusd_state::StateMachine;
@@ -22,7 +22,7 @@ use std::time::Duration;
 pub struct Raft {
     pub core: Core,
     /// What is being written to the log.
-    pub writing: Option<Record>,
+    pub writing: Option<Append>,
     write_began_us: Micros,
     /// It is to be driven soon.
     driving: bool,
@@ -34,12 +34,15 @@ pub struct Raft {
 
 impl Raft {
     pub fn start(
-        disks: &Disks,
+        disks: &mut Disks,
         machine: &StateMachine,
         status: &Arc<RaftStatus>,
         vetting: VettingConfig,
         host: &mut Host,
     ) -> Self {
+        let has_promised = disks.has_promised && !host.has(Planted::LeaseWithoutRestartWait);
+        host.tally.add("promises inherited", has_promised.into());
+        let read_lease = super::read_lease::is_enabled(disks, host);
         let config = CoreConfig {
             member: disks.id,
             applied: machine.applied().0,
@@ -48,21 +51,16 @@ impl Raft {
             pre_vote: host.settings.pre_vote,
             initial_election_tick_advance: true,
             members: members_at_start(machine, host),
-            incarnation: disks.incarnation.mark,
+            vetting,
             catch_up_entries: host.settings.catch_up_entries,
             priority_requests: false,
-        };
-        let has_promised = disks.has_promised && !host.has(Planted::LeaseWithoutRestartWait);
-        host.tally.add("promises inherited", has_promised.into());
-        // The clock of a process starts at 0.
-        let core = Core::for_server(
-            config,
-            disks.log.open(),
-            status.clone(),
-            vetting,
+            inline_append: true,
+            read_lease,
             has_promised,
-            0,
-        );
+            budget: MemoryBudget::AMPLE.raft,
+        };
+        // The clock of a process starts at 0.
+        let core = Core::new(config, disks.log.open(), status.clone(), 0);
         Self {
             core: core.unwrap(),
             writing: None,
@@ -188,8 +186,7 @@ impl Process {
                         Message::LogPersisted(append.ready),
                     );
                 }
-                let lineage = self.raft.core.take_lineage();
-                let before = self.raft.writing.replace((append, lineage));
+                let before = self.raft.writing.replace(append);
                 self.raft.write_began_us = host.now_us();
                 assert!(
                     before.is_none() || host.planted.is_some(),
@@ -221,6 +218,7 @@ impl Process {
                     host.send(Party::Raft, to, Message::Role(role));
                 }
             }
+            Effect::Transferred(reply) => reply.send(Ok(())),
             Effect::Stopped(reply) => reply.send(()),
             Effect::LostData(lost) if disks.is_wiped => fatal("taking part in the cluster", &lost),
             Effect::LostData(lost) => panic!("{lost}"),
@@ -229,14 +227,14 @@ impl Process {
 
     pub(super) fn log_written(&mut self, disks: &mut Disks, host: &mut Host) {
         disks.need_room("writing the log");
-        let Some((append, lineage)) = self.raft.writing.take() else {
+        let Some(append) = self.raft.writing.take() else {
             return;
         };
         let (ready, must_sync) = (append.ready, append.must_sync);
         host.checks.consensus.written(disks.id, &append.entries);
         let took = Duration::from_micros(host.now_us() - self.raft.write_began_us);
         self.status.vitals.syncs.add(took, append.entry_bytes);
-        disks.log.write_record((append, lineage));
+        disks.log.write(append);
         if host.has(Planted::TruncatedWhatFollowersNeed) {
             disks.log.hide_before(disks.engine.durable_applied());
         }

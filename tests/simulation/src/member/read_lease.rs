@@ -30,15 +30,14 @@ pub(super) fn clock(host: &mut Host) -> LocalClock {
     }
 }
 
-impl Process {
-    /// Some processes run without the flag, also after one that ran with it.
-    pub(super) fn start_read_lease(&mut self, disks: &mut Disks, host: &mut Host) {
-        if host.has_read_leases && host.random.percent(85) {
-            disks.has_promised = true;
-            self.raft.core.enable_read_lease();
-        }
-    }
+/// Whether a new process has read leases. Some run without the flag, also after one that ran with it.
+pub(super) fn is_enabled(disks: &mut Disks, host: &mut Host) -> bool {
+    let is_enabled = host.has_read_leases && host.random.percent(85);
+    disks.has_promised |= is_enabled;
+    is_enabled
+}
 
+impl Process {
     /// Sees each message that Raft sends or receives.
     pub(super) fn observe_for_lease_bugs(&mut self, message: &PeerMessage, host: &Host) {
         let (is_own, now_ms) = (message.from == self.identity.member.0, self.now_ms(host));

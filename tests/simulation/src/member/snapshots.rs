@@ -9,7 +9,7 @@ use crate::world::snapshots::CatchUp;
 use rusd_messages::RaftStatus;
 use rusd_messages::lineage::Lineage;
 use rusd_messages::peers::SendSnapshot;
-use rusd_messages::raft::PeerReport;
+use rusd_messages::raft::PeerEvent;
 use rusd_snapshot::{Pins, Receiver, Sender, Timeouts};
 use rusd_state::snapshot::Pin;
 use std::sync::Arc;
@@ -68,8 +68,8 @@ impl Process {
 
     /// Sends Raft the results that are due.
     pub fn report_snapshots(&mut self, host: &mut Host) {
-        for report in self.snapshots.sender.reports() {
-            if let PeerReport::Snapshot { member, arrived } = report
+        for (member, event) in self.snapshots.sender.reports() {
+            if let PeerEvent::SnapshotSent { arrived } = event
                 && (arrived || !host.has(Planted::UnreportedSnapshotFailure))
             {
                 let sent = Message::SnapshotSent(member, arrived);

@@ -49,10 +49,7 @@ impl World {
         offline::keep_only(&mut machine, disks.id, row(kept).peer_ur_ls).unwrap();
         disks.engine.persist().unwrap();
         let (last, vote) = (log.durable_last(), log.durable_vote());
-        log.write_record((
-            force::finish(last, vote, disks.id),
-            Some(Default::default()),
-        ));
+        log.write(force::finish(last, vote, disks.id));
         log.sync();
         disks.checkpoint = None;
         self.host

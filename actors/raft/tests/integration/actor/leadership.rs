@@ -1,7 +1,7 @@
-//! The commands around a change of leader: as messages, and through the cells of 1.2.0.
+//! The messages around a change of leader.
 
 use super::{LONG, Node, with_system};
-use crate::common::{MEMBER, bootstrap};
+use crate::common::{MEMBER, PEER_PROCESS, bootstrap};
 use rusd_messages::leadership::LeaderCommand;
 use rusd_messages::raft::{IsInSync, PeerEvent, Step, TransferLeader};
 use rusd_messages::vetting::PeerInput;
@@ -38,8 +38,15 @@ impl Node {
             term,
             ..Message::default()
         };
-        let room = None;
-        self.ports.step.deliver(Step { message, room }).unwrap();
+        let step = PeerInput::Step(
+            Step {
+                message,
+                room: None,
+            },
+            PEER,
+            PEER_PROCESS,
+        );
+        self.ports.peer_inputs.deliver(step).unwrap();
     }
 
     fn tick(&self, now_ms: u64) {
@@ -103,7 +110,7 @@ fn a_leader_resigns_by_a_message() {
         let now_ms = node.win_term_2();
         let ranked = LeaderCommand::Successors(vec![PEER]);
         for command in [ranked, LeaderCommand::Resign(Term(2))] {
-            node.commands.tell(command).unwrap();
+            node.ports.leader_commands.tell(command).unwrap();
         }
         node.tick(now_ms + 100);
         node.await_leader(None, || {});
@@ -112,22 +119,12 @@ fn a_leader_resigns_by_a_message() {
 }
 
 #[test]
-fn a_follower_forgets_a_leader_that_refuses_by_a_message_and_by_the_released_cell() {
-    for is_linked in [true, false] {
-        with_voter(|node| {
-            node.hear(MessageType::MsgHeartbeat, 2);
-            node.await_leader(Some(PEER), || {});
-            let event = PeerEvent::Refused;
-            if is_linked {
-                (node.peer_inputs.tell(PeerInput::Event(PEER, event))).unwrap();
-            } else {
-                (node
-                    .ports
-                    .peer
-                    .tell(node.connections.as_report(PEER, event)))
-                .unwrap();
-            }
-            node.await_leader(None, || {});
-        });
-    }
+fn a_follower_forgets_a_leader_that_refuses_a_connection() {
+    with_voter(|node| {
+        node.hear(MessageType::MsgHeartbeat, 2);
+        node.await_leader(Some(PEER), || {});
+        let refused = PeerInput::Event(PEER, PeerEvent::Refused);
+        node.ports.peer_inputs.tell(refused).unwrap();
+        node.await_leader(None, || {});
+    });
 }

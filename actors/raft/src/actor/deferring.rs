@@ -4,8 +4,6 @@
 //! Proposals and reads also arrive in batches. Raft would otherwise run writes and rounds back to back for a few each.
 
 use crate::core::Core;
-use crate::limits::DEFERRED_BATCH_MAX;
-use crate::start::Ports;
 use rusd_messages::Deferred;
 use rusd_messages::leadership::LeaderCommand;
 use rusd_messages::raft::{Applied, Propose, ReadIndex, UrgentReadIndex};
@@ -13,30 +11,16 @@ use rusd_messages::raft::{Applied, Propose, ReadIndex, UrgentReadIndex};
 /// See the module.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Deferring {
-    credits: Deferred<Applied>,
-    proposals: Deferred<Propose>,
-    reads: Deferred<ReadIndex>,
-    /// These arrive in batches, but always wake Raft.
+    pub(crate) credits: Deferred<Applied>,
+    pub(crate) proposals: Deferred<Propose>,
+    pub(crate) reads: Deferred<ReadIndex>,
+    /// These arrive in batches, but always wake Raft. Other inputs do not pay for this queue.
     pub(crate) urgent_reads: Deferred<UrgentReadIndex>,
     /// These always wait for the next tick.
     pub(crate) commands: Deferred<LeaderCommand>,
 }
 
 impl Deferring {
-    /// The same ports, of which three defer.
-    pub(crate) fn ports(&self, ports: Ports) -> Ports {
-        Ports {
-            applied: ports.applied.deferring(self.credits.clone(), 1),
-            propose: ports
-                .propose
-                .deferring(self.proposals.clone(), DEFERRED_BATCH_MAX),
-            read_index: ports
-                .read_index
-                .deferring(self.reads.clone(), DEFERRED_BATCH_MAX),
-            ..ports
-        }
-    }
-
     /// Stops waiting for the senders to complete their batches.
     pub(crate) fn release(&self) {
         self.proposals.release();
@@ -57,13 +41,6 @@ impl Deferring {
         self.credits.take().for_each(|it| core.applied(it.through));
         self.proposals.take().for_each(|it| core.propose(it));
         self.reads.take().for_each(|it| core.read_index(it));
-    }
-
-    /// Gives the core the released urgent reads. Other inputs do not pay for this queue.
-    pub(crate) fn give_urgent(&self, core: &mut Core) {
-        self.urgent_reads
-            .take()
-            .for_each(|it| core.urgent_read_index(it.read));
     }
 
     /// Call it before each tick.
