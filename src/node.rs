@@ -43,7 +43,7 @@ use rusd_api::stalls::Stalls;
 use rusd_api::{Api, Context, context};
 use rusd_disk::{DataDir, Disk, DiskError, PromiseMarker, Unstarted};
 use rusd_messages::mvcc::Defragment;
-use rusd_messages::{Dropped, MemoryBudget, Pending, Port, Proposer, Renewer, Reply, Stop};
+use rusd_messages::{Dropped, MemoryBudget, Pending, Port, Proposer, Renewer, Reply, Stop, Writer};
 use rusd_net::tls::Connector;
 use rusd_peer::PeerServer;
 use rusd_proto::member_json::MemberJson;
@@ -357,7 +357,7 @@ async fn open_disk(
 async fn note_joined(context: Arc<Context>) {
     for _ in 0..JOINED_READS_MAX {
         if context.linearize().await.is_ok() {
-            return context.raft.set_joined(*context.applied.borrow());
+            return Writer::of(&context.status.joined).set_once(*context.applied.borrow());
         }
     }
 }
@@ -420,7 +420,7 @@ fn api(
         stalls: Stalls::watch(clock, graph.status.clone(), publications.ticked),
         clock,
         budget: graph.budget,
-        raft: graph.status,
+        status: graph.status,
         serving: Arc::new(watch::Sender::new(true)),
         stop_serving_on_defragment,
         ports: api_ports(&ports, peering),

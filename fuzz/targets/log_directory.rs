@@ -13,7 +13,7 @@ use rusd_raft::log::{Append, LogTail, Truncated, Vote, segment};
 use rusd_raft::{Bootstrap, Core, CoreConfig, Identity, Log, LogConfig, LogError, StartError};
 use std::fs;
 use std::path::Path;
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
 /// See the module.
 pub const TARGET: Target = Target {
@@ -350,5 +350,5 @@ pub fn new_core(applied: Index, log: (LogTail, Lineage)) -> Result<Core, StartEr
         has_promised: false,
         budget: MemoryBudget::AMPLE.raft,
     };
-    Core::new(config, log, Arc::default(), 0)
+    Core::new(config, log, Default::default(), 0)
 }

@@ -19,10 +19,11 @@ use rusd_disk::witness::Keeper;
 use rusd_held_files::Watch;
 use rusd_messages::cells::capabilities::Capability;
 use rusd_messages::cells::connections::Connections;
+use rusd_messages::cells::disk_status::DiskStatus;
 use rusd_messages::members::RaiseAlarm;
 use rusd_messages::metrics::{gauge, gauges};
 use rusd_messages::space::Refusal;
-use rusd_messages::{Clock, MemberId, Port, Published, RaftStatus, Reply, fatal};
+use rusd_messages::{Clock, MemberId, MemberStatus, Port, Published, Reply, Writer, fatal};
 use rusd_mvcc::engine::{DiskReports, DiskSpace};
 use rusd_proto::etcdserverpb::AlarmType;
 use rusd_raft::{Log, LogError};
@@ -142,7 +143,8 @@ struct Monitor {
     writer: DiskReports,
     /// What the engine writer was told last.
     reported: Option<DiskSpace>,
-    status: Arc<RaftStatus>,
+    status: MemberStatus,
+    verdicts: Writer<DiskStatus>,
     views: Views,
     published: Arc<ArcSwap<Published>>,
     raise_alarm: Port<RaiseAlarm>,
@@ -152,7 +154,7 @@ struct Monitor {
 
 impl Drop for Monitor {
     fn drop(&mut self) {
-        self.status.vitals.space.release(false);
+        self.verdicts.release_writes(false);
         self.watch.end_waits();
     }
 }
@@ -168,8 +170,8 @@ impl DiskMonitor {
         let (budget, requests) = files.budget;
         let budget = Arc::new(budget);
         let status = graph.status.clone();
-        status.vitals.space.wake_on_block(budget.waker());
-        engines.on_full(Arc::new(move |write| status.vitals.space.repeat(write)));
+        status.disk.space.wake_on_block(budget.waker());
+        engines.on_full(Arc::new(move |write| status.disk.space.repeat(write)));
         let mut monitor = Monitor {
             watch: files.watch.clone(),
             witnesses: files.witnesses,
@@ -183,13 +185,14 @@ impl DiskMonitor {
             writer: graph.disk_reports.clone(),
             reported: None,
             status: graph.status.clone(),
+            verdicts: Writer::of(&graph.status.disk),
             views: graph.publications.views.clone(),
             published: graph.publications.published.clone(),
             raise_alarm: graph.ports.members.raise_alarm.clone(),
             last: None,
             connections: graph.connections.clone(),
         };
-        graph.status.vitals.wake_on_peers(budget.waker());
+        graph.status.peers.wake_on_short(budget.waker());
         let first = monitor.turn();
         let (stop, stopped) = flume::bounded(0);
         let thread = std::thread::Builder::new().name("disk-monitor".to_owned());
@@ -231,7 +234,7 @@ impl Monitor {
     fn measure(&self) -> Result<Usage, Box<dyn Error>> {
         let Self { engines, log, .. } = self;
         let unwritten_bytes = self.status.apply_load.unwritten_bytes();
-        let unpersisted_bytes = self.status.unpersisted_bytes();
+        let unpersisted_bytes = self.status.raft.unpersisted_bytes();
         let (base, stats) = (engines.base(), engines.engine().stats()?);
         let is_same_device = base.metadata()?.dev() == log.metadata()?.dev();
         // Free space comes last. What is removed meanwhile then counts twice, instead of not at all.
@@ -265,7 +268,7 @@ impl Monitor {
                         && published.looks_like_etcd(it)
                         && !reports(&MemberId(it.id))
                 }),
-            snapshot_refused_ms: self.status.vitals.snapshot_refused.get(),
+            snapshot_refused_ms: self.status.snapshot_refused.get(),
             ..Peers::default()
         };
         for voter in members.iter().filter(|it| !it.is_learner) {
@@ -273,7 +276,7 @@ impl Monitor {
                 peers.is_voter = true;
                 continue;
             }
-            let is_short = self.status.vitals.is_peer_short(MemberId(voter.id));
+            let is_short = self.status.peers.is_short(MemberId(voter.id));
             // A voter that only calls cannot report. If it is full, it pauses its own log.
             let id = MemberId(voter.id);
             let only_calls = !connected.contains_key(&id)
@@ -295,10 +298,10 @@ impl Monitor {
             self.pause_without(&path);
             return space::PAUSE;
         }
-        if self.status.vitals.lacks_files.get() {
+        if self.status.disk.lacks_files.get() {
             info!("the files of this member are back in place");
             self.drop_plan();
-            self.status.vitals.lacks_files.set(false);
+            self.verdicts.set_lacks_files(false);
         }
         self.plan()
     }
@@ -315,7 +318,7 @@ impl Monitor {
     }
 
     fn pause_without(&self, path: &Path) {
-        if self.status.vitals.lacks_files.set(true) {
+        if self.verdicts.set_lacks_files(true) {
             error!(
                 path = %path.display(),
                 "files of this member were deleted, moved or replaced; it takes no more writes. If they were moved, \
@@ -327,10 +330,9 @@ impl Monitor {
     }
 
     fn pause(&self) {
-        let vitals = &self.status.vitals;
-        vitals.appends_paused.set(true);
-        vitals.short_of_space.set(false);
-        vitals.space.release(true);
+        self.verdicts.set_appends_paused(true);
+        self.verdicts.set_short_of_space(false);
+        self.verdicts.release_writes(true);
         self.budget.grant(0, Some(Refusal::Paused), false);
     }
 
@@ -348,7 +350,7 @@ impl Monitor {
             left_before,
             in_flight_bytes,
             left: self.budget.left_bytes(),
-            is_blocked: self.status.vitals.space.is_blocked(),
+            is_blocked: self.status.disk.space.is_blocked(),
         };
         let plan = (self.space).plan(self.clock.now_ms(), &usage, spending, peers);
         (self.budget).grant(plan.granted_bytes, plan.refusal, plan.verdict.has_room);
@@ -384,12 +386,16 @@ impl Monitor {
     }
 
     fn limit_log(&self, plan: Option<&Plan>) {
-        let (status, vitals) = (&self.status, &self.status.vitals);
-        status.set_unpersisted_bytes_max(plan.map(|it| it.verdict.unpersisted_bytes_max));
-        status.set_purge_bytes_max(plan.map(|it| it.verdict.purge_bytes_max));
-        (vitals.appends_paused).set(plan.is_some_and(|it| it.pauses_appends));
-        (vitals.short_of_space).set(plan.is_some_and(|it| it.lacks_room));
-        (vitals.space).release(plan.is_some_and(|it| it.waits_for_space));
+        self.verdicts
+            .set_unpersisted_bytes_max(plan.map(|it| it.verdict.unpersisted_bytes_max));
+        self.verdicts
+            .set_purge_bytes_max(plan.map(|it| it.verdict.purge_bytes_max));
+        self.verdicts
+            .set_appends_paused(plan.is_some_and(|it| it.pauses_appends));
+        self.verdicts
+            .set_short_of_space(plan.is_some_and(|it| it.lacks_room));
+        self.verdicts
+            .release_writes(plan.is_some_and(|it| it.waits_for_space));
     }
 
     fn limit_housekeeping(&mut self, verdict: Verdict, is_wanted: bool) {
@@ -400,7 +406,7 @@ impl Monitor {
             retained_bytes_max,
             ..
         } = verdict;
-        self.status
+        self.verdicts
             .set_retained_bytes_max(is_short.then_some(retained_bytes_max));
         let space = DiskSpace {
             is_short,

@@ -21,7 +21,7 @@ use rusd_messages::members::MembersChanged;
 use rusd_messages::reader::Read;
 use rusd_messages::watch::{WakeStreams, WatchDemand};
 use rusd_messages::{
-    Clock, Delivery, Mailbox, MemberId, MemoryBudget, Port, Proposer, RaftStatus, Stop,
+    Clock, Delivery, Mailbox, MemberId, MemberStatus, MemoryBudget, Port, Proposer, Stop,
 };
 use rusd_mvcc::engine::DiskReports;
 use rusd_mvcc::{self as mvcc, Publications, readers};
@@ -80,8 +80,8 @@ pub struct Graph {
     pub publications: Publications,
     /// Where the disk monitor sends its reports.
     pub disk_reports: DiskReports,
-    /// What Raft publishes.
-    pub status: Arc<RaftStatus>,
+    /// What Raft and the other parts publish about this member.
+    pub status: MemberStatus,
     /// The header ids of proposals.
     pub request_ids: Arc<RequestIds>,
     /// With whom this member is connected.
@@ -92,7 +92,7 @@ pub struct Graph {
 
 /// Raft starts after the backup and the disk monitor.
 pub struct UnstartedRaft {
-    mailbox: Mailbox<raft::Raft>,
+    mailbox: Mailbox<rusd_raft::Raft>,
     ports: raft::Ports,
     core: RaftCore,
     writer: raft::log::LogWriter,
@@ -160,7 +160,7 @@ impl Ports {
 
     fn mvcc_links(
         &self,
-        raft: Arc<RaftStatus>,
+        status: MemberStatus,
         demand: Arc<WatchDemand>,
         clock: Clock,
     ) -> mvcc::Links {
@@ -185,7 +185,7 @@ impl Ports {
             read: self.read.clone(),
             demand,
             clock,
-            raft,
+            status,
             check_memory: || MemoryUse::now().check_running_copy(),
         }
     }
@@ -220,7 +220,7 @@ impl Graph {
         marker: &PromiseMarker,
     ) -> Result<(Self, UnstartedRaft), NodeError> {
         let (member, clock) = (disk.identity.member, threads.clock);
-        let (status, connections) = (Arc::<RaftStatus>::default(), Arc::<Connections>::default());
+        let (status, connections) = (MemberStatus::default(), Arc::<Connections>::default());
         let checker = checker(parts.checks_ms.clone(), &disk, clock);
         let config = raft_config(&parts, member, &disk.machine, marker, budget);
         let raft = UnstartedRaft::new(config, disk.log, &status, threads, budget)?;
@@ -256,7 +256,7 @@ impl Graph {
         graph.start_compactor(boxes.compactor, threads, parts.compactor);
         graph.start_consistency(boxes.consistency, threads, checker);
         let (mailbox, links) = boxes.snapshot;
-        rusd_snapshot::start(mailbox, &threads.timers, graph.status.clone(), links);
+        rusd_snapshot::start(mailbox, &threads.timers, graph.status.raft.clone(), links);
         Ok((graph, raft))
     }
 
@@ -297,7 +297,7 @@ impl Graph {
         let links = lease::Links {
             proposer: self.proposer(),
             send_times,
-            raft: self.status.clone(),
+            raft: self.status.raft.clone(),
         };
         let live = self.publications.live_leases.clone();
         lease::start(mailbox, &threads.timers, config, live, self.clock, links);
@@ -371,7 +371,7 @@ impl UnstartedRaft {
     fn new(
         config: CoreConfig,
         log: raft::Log,
-        status: &Arc<RaftStatus>,
+        status: &MemberStatus,
         threads: &Threads,
         budget: &MemoryBudget,
     ) -> Result<Self, NodeError> {

@@ -204,7 +204,7 @@ fn receiver(
         peers,
         engines,
         store,
-        raft: graph.status.clone(),
+        status: graph.status.clone(),
         install: graph.ports.mvcc.install.clone(),
         installed: graph.ports.raft.snapshot_installed.clone(),
         actor: graph.ports.snapshot.clone(),

@@ -137,7 +137,7 @@ pub fn start(
         joined: joined.0,
         removed: removed.0,
         exit: exit.0,
-        raft: graph.status.clone(),
+        raft: graph.status.raft.clone(),
         connections: graph.connections.clone(),
         space: Box::new(space(graph, requests, disk.clone())),
         modes: Box::new(mode_facts),
@@ -179,7 +179,7 @@ fn space(
 
 fn leadership_links(graph: &Graph, notices: Port<Notice>) -> leadership::Links {
     leadership::Links {
-        raft: graph.status.clone(),
+        status: graph.status.clone(),
         connections: graph.connections.clone(),
         outbox: graph.outbox.clone(),
         transfer: graph.ports.raft.transfer_leader.clone(),

@@ -285,7 +285,7 @@ impl Server {
 
     /// Closes the connections that [`drain_clients`](Self::drain_clients) has left. Peers are still served.
     pub(super) fn close_clients(&self) {
-        self.options.closes.set(true);
+        rusd_messages::Writer::of(&self.options.closes).set(true);
     }
 
     /// Accepts no more clients, and lets open calls finish within reason.

@@ -185,7 +185,7 @@ async fn serve(
     end.removed = node.removed();
     let context = waiting.opened.get_or_init(|| node.context()).clone();
     let when_full = async {
-        context.raft.vitals.appends_paused.raised().await;
+        context.status.disk.appends_paused.raised().await;
         waiting.full.get_or_init(move || context);
         server.accept_probes(&mut listeners, &http);
     };
@@ -264,7 +264,7 @@ async fn shut_down(
     mut node: Node,
     signal: &mut JoinHandle<io::Result<StopSignal>>,
 ) -> Result<Ended, ServeError> {
-    node.api().context().raft.set_stopping();
+    rusd_messages::Writer::of(&node.api().context().status.stopping).set(true);
     if let Ended::Signal(signal) = ended {
         info!(signal = signal.name(), "received signal; shutting down");
         node.hand_over().await;

@@ -8,7 +8,7 @@ const HOME: &str = "server/api/src/context.rs";
 
 /// The released fields. Callers build a `Context` with a struct literal, so a new field also breaks them.
 const FIELDS: &str = "cluster member versions limits proposer request_ids connections strict_reconfig_check \
-    learners_max guard renewer raft views applied published serving stop_serving_on_defragment stalls clock \
+    learners_max guard renewer status views applied published serving stop_serving_on_defragment stalls clock \
     budget ports";
 
 fn is_punct(token: &TokenTree, punct: char) -> bool {

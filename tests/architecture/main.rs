@@ -7,7 +7,7 @@
 //! layers   who may depend on whom, by folder and by crate
 //! modules  the order of the modules inside the crates of the server
 //! borders  what is named in one place only: engines, actors, transports, unsafe
-//! cells    shared cells gain no field without a reason, and RaftStatus names its writers
+//! cells    shared cells gain no field without a reason, and each has one writer
 //! context  api::Context gains no field, and has methods in one file only
 //! memory   bounds come from the memory budget, and refusals are counted
 //! size     lines of functions, files and shells; columns

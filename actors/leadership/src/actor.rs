@@ -13,14 +13,14 @@ use rusd_messages::leadership::{HandOver, Joined, LeaderCommand, Notice};
 use rusd_messages::members::MembersChanged;
 use rusd_messages::raft::TransferLeader;
 use rusd_messages::ticker::{Ticker, Ticking};
-use rusd_messages::{MemberId, Port, RaftStatus, Reply, RoleChanged, Stop, receive};
+use rusd_messages::{MemberId, MemberStatus, Port, Reply, RoleChanged, Stop, Writer, receive};
 use std::sync::Arc;
 
 /// What the leadership actor sends to and reads.
 #[derive(Debug)]
 pub struct Links {
     /// What Raft publishes.
-    pub raft: Arc<RaftStatus>,
+    pub status: MemberStatus,
     /// The connected peers, and their reports.
     pub connections: Arc<Connections>,
     /// Takes the reports for the peers.
@@ -51,7 +51,7 @@ impl Actor for Leadership {
 impl Leadership {
     /// `actor` is a port of this actor.
     pub(crate) fn new(config: PriorityConfig, links: Links, actor: Port<Changed>) -> Self {
-        let notifier = Notifier::subscribe(actor, &links.raft, &links.connections);
+        let notifier = Notifier::subscribe(actor, &links.status, &links.connections);
         Self {
             ticker: Ticker::default(),
             member: config.member,
@@ -67,39 +67,39 @@ impl Leadership {
     }
 
     fn raft_facts(&self) -> priority::Facts {
-        let raft = &self.links.raft;
+        let (status, raft) = (&self.links.status, &self.links.status.raft);
         priority::Facts {
             term: raft.term(),
             leader: raft.leader(),
             committed: raft.committed(),
             applied: raft.applied(),
-            is_stopping: raft.is_stopping(),
-            moved: raft.leader_move(),
+            is_stopping: status.stopping.get(),
+            moved: status.leader_move.get(),
             ..priority::Facts::default()
         }
     }
 
     fn facts(&self) -> Facts {
-        let (raft, connections) = (&self.links.raft, &self.links.connections);
+        let (status, connections) = (&self.links.status, &self.links.connections);
         let reports = |id| connections.supports(id, Capability::Health);
         let (reporting, legacy) = connections.all().into_keys().partition(|it| reports(*it));
         // The cause is set before the pause and cleared after it, so one of the two reads sees it.
-        let lacked_files = raft.vitals.lacks_files.get();
-        let is_paused = raft.vitals.appends_paused.get();
+        let lacked_files = status.disk.lacks_files.get();
+        let is_paused = status.disk.appends_paused.get();
         Facts {
-            lacks_files: is_paused && (lacked_files || raft.vitals.lacks_files.get()),
+            lacks_files: is_paused && (lacked_files || status.disk.lacks_files.get()),
             raft: self.raft_facts(),
             reporting,
             legacy,
             reports: connections.health().reports(reports),
-            syncs: raft.vitals.syncs.totals(),
-            writing_since_ms: raft.writing.get(),
-            is_short: raft.vitals.short_of_space.get(),
+            syncs: status.log.syncs.get(),
+            writing_since_ms: status.raft.writing.get(),
+            is_short: status.disk.short_of_space.get(),
             is_paused,
-            is_outpaced: raft.succession.outpaced.get(),
+            is_outpaced: status.raft.outpaced.get(),
             is_leaving: self.handover.is_some(),
-            busy_ms: raft.succession.busy_ms(),
-            is_overrun: raft.vitals.overrun.get(),
+            busy_ms: status.raft.busy_ms(),
+            is_overrun: status.raft.overrun.get(),
             ..Facts::default()
         }
     }
@@ -125,14 +125,15 @@ impl Ticking for Leadership {
         self.notifier.clear();
         let (facts, handover, links) = (self.facts(), self.handover.take(), &self.links);
         let peers = facts.reporting.clone();
-        let effects = self.core.tick(now_ms, facts, links.raft.applying.get());
+        let effects = self
+            .core
+            .tick(now_ms, facts, links.status.raft.applying.get());
         self.core
             .offer_commands(|it| links.commands.tell(it).is_ok());
 
-        let (health, shared) = (self.core.health(), links.connections.health());
-        links.raft.vitals.set_peers_short(health.peers_short());
-        shared.awaited.set(health.awaited().to_vec());
-        shared.unfit.set(health.unfit());
+        let (health, shared) = (self.core.health(), Writer::of(&links.status.peers));
+        shared.set_short(health.peers_short());
+        shared.set_awaited(health.awaited().to_vec());
         for cause in effects.changed {
             report::sickness(health, cause);
         }
@@ -154,7 +155,7 @@ impl Ticking for Leadership {
     fn next_tick_ms(&self) -> Option<u64> {
         match self.has_news() {
             true => Some(0),
-            false => self.core.next_tick_ms(self.links.raft.leader_move()),
+            false => self.core.next_tick_ms(self.links.status.leader_move.get()),
         }
     }
 

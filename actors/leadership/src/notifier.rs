@@ -1,7 +1,7 @@
 //! Wakes the actor when a published fact changes that should not wait for the end of the round.
 
 use rusd_messages::cells::connections::Connections;
-use rusd_messages::{Port, RaftStatus};
+use rusd_messages::{MemberStatus, Port};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Wake, Waker};
@@ -26,16 +26,16 @@ impl Wake for Notifier {
 impl Notifier {
     pub(crate) fn subscribe(
         actor: Port<Changed>,
-        raft: &RaftStatus,
+        status: &MemberStatus,
         connections: &Connections,
     ) -> Arc<Self> {
         let is_pending = AtomicBool::new(false);
         let notifier = Arc::new(Self { actor, is_pending });
         let waker = || Waker::from(notifier.clone());
         connections.health().wake_on_change(waker());
-        raft.vitals.short_of_space.wake_on_change(waker());
-        raft.vitals.appends_paused.wake_on_change(waker());
-        raft.succession.outpaced.wake_on_change(waker());
+        status.disk.short_of_space.wake_on_change(waker());
+        status.disk.appends_paused.wake_on_change(waker());
+        status.raft.outpaced.wake_on_change(waker());
         notifier
     }
 

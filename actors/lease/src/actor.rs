@@ -108,7 +108,7 @@ impl Lease {
     }
 
     fn pass_times(&mut self, role: &RoleChanged) {
-        let handed_over = |term| self.links.raft.succession.handed_over(term);
+        let handed_over = |term| self.links.raft.handed_over(term);
         let now_ms = self.clock.now_ms();
         if let Some(times) = self.timer.pass_times(role, handed_over, now_ms) {
             // Without the times, the leases keep their full time.

@@ -55,6 +55,8 @@ pub use cells::live_leases::{self, LiveLeases};
 pub use cells::moment::Moment;
 pub use cells::published::Published;
 pub use cells::raft_status::RaftStatus;
+pub use cells::status::MemberStatus;
+pub use cells::writer::Writer;
 pub use clock::Clock;
 pub use common::{Role, RoleChanged, Stop, Tick};
 pub use fatal::{Fatal, fatal};

@@ -9,6 +9,7 @@ use crate::readers::compaction_hash::CompactionHasher;
 use crate::slow_applies::SlowApplies;
 use actix::{Actor, ActorContext, Context};
 use bytes::Bytes;
+use rusd_messages::cells::apply_load::ApplyLoad;
 use rusd_messages::lease::LeasesChanged;
 use rusd_messages::mvcc::{
     Apply, CheckLeases, CommittedEntry, CompactStep, Defragment, DigestAt, EngineWrote, LeaseKeys,
@@ -17,7 +18,7 @@ use rusd_messages::mvcc::{
 use rusd_messages::raft::EnginePersisted;
 use rusd_messages::ticker::{Ticker, Ticking};
 use rusd_messages::watch::Event;
-use rusd_messages::{Index, Moment, Port, Refused, Stop, receive};
+use rusd_messages::{Index, Moment, Port, Refused, Stop, Writer, receive};
 use rusd_proto::{EtcdError, RequestKind};
 use rusd_state::Applied;
 use rusd_state::lease::Leases;
@@ -32,6 +33,8 @@ pub struct Mvcc {
     pub(crate) core: Core,
     pub(crate) links: Links,
     pub(crate) publications: Publications,
+    pub(crate) load: Writer<ApplyLoad>,
+    pub(crate) ticked: Writer<Moment>,
     pub(crate) applied: watch::Sender<Index>,
     pub(crate) writer: EngineWriter,
     pub(crate) hasher: CompactionHasher,
@@ -58,7 +61,7 @@ impl Mvcc {
         let mut effects = std::mem::take(&mut self.effects);
         let result = input(&mut self.core, &mut effects);
         // The write scheduler and the disk monitor read how far the engine is behind.
-        let load = &self.links.raft.apply_load;
+        let load = &self.load;
         load.set_engine_behind(self.core.is_engine_behind());
         load.set_unwritten_bytes(self.core.machine().unwritten_bytes());
         for effect in effects.drain(..) {
@@ -71,7 +74,7 @@ impl Mvcc {
     /// Counts a group of entries, and reads ahead for it if the reads for the group before have waited for the disk.
     fn before_apply(&self, entries: &[CommittedEntry]) {
         let bytes = entries.iter().map(|entry| entry.data.len()).sum();
-        self.links.raft.apply_load.add(entries.len(), bytes);
+        self.load.add(entries.len(), bytes);
         if entries.len() > 1 && missed_recently() {
             self.core.prefetch(entries);
         }
@@ -106,7 +109,7 @@ impl Mvcc {
     fn measure_index(&mut self) {
         if let Some(index) = self.core.measure_index(&self.publications.views.peek()) {
             metrics::publish_index(&index);
-            self.links.raft.apply_load.set_index_bytes(index.bytes);
+            self.load.set_index_bytes(index.bytes);
         }
     }
 
@@ -185,7 +188,7 @@ impl Ticking for Mvcc {
     }
 
     fn tick(&mut self, now_ms: u64, _: &mut Context<Self>) {
-        self.publications.ticked.set(Some(now_ms));
+        self.ticked.set(Some(now_ms));
         self.drive(|core, effects| core.tick(now_ms, effects));
         self.measure_index();
     }

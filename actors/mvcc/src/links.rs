@@ -9,7 +9,7 @@ use rusd_messages::members::MembersChanged;
 use rusd_messages::raft::{Applied, ConfApplied, EnginePersisted};
 use rusd_messages::reader::Read;
 use rusd_messages::watch::{Committed, Compacted, Lagged, WatchDemand};
-use rusd_messages::{Clock, Index, LiveLeases, Moment, Port, Published, RaftStatus};
+use rusd_messages::{Clock, Index, LiveLeases, MemberStatus, Moment, Port, Published};
 use rusd_state::auth::AuthViews;
 use rusd_storage::Views;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ pub struct Links {
     /// Readers: replies to be completed.
     pub read: Port<Read>,
     /// Shows how far the log is synced. The state machine publishes its load in it.
-    pub raft: Arc<RaftStatus>,
+    pub status: MemberStatus,
     /// Each page of a defragmentation needs this check to pass.
     pub check_memory: MemoryCheck,
 }

@@ -11,7 +11,7 @@ use arc_swap::ArcSwap;
 use rusd_messages::mvcc::{
     Apply, CheckLeases, CompactStep, Defragment, DigestAt, LeaseKeys, PinState,
 };
-use rusd_messages::{Mailbox, MemoryBudget, Port, Stop, Tick};
+use rusd_messages::{Mailbox, MemoryBudget, Port, Stop, Tick, Writer};
 use rusd_state::StateMachine;
 use rusd_state::lease::Leases;
 use rusd_state::snapshot::Pin;
@@ -108,7 +108,7 @@ pub fn start(
         ticked: Arc::default(),
     };
     let engine_links = EngineLinks {
-        raft: links.raft.clone(),
+        status: links.status.clone(),
         check_memory: links.check_memory,
         wrote: mailbox.port("mvcc_wrote", ENGINE_QUEUE),
         replaced: mailbox.port("mvcc_replaced", 1),
@@ -124,6 +124,8 @@ pub fn start(
     let actor = Mvcc {
         ticker: Default::default(),
         core: Core::new(machine, live_leases, tokens, links.demand.clone(), budget),
+        load: Writer::of(&links.status.apply_load),
+        ticked: Writer::of(&publications.ticked),
         links,
         publications: publications.clone(),
         applied,

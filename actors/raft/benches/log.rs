@@ -11,7 +11,7 @@ use rusd_messages::mvcc::{Apply, EntryKind};
 use rusd_messages::participation::Ruling;
 use rusd_messages::raft::{Applied, ConfApplied, Propose};
 use rusd_messages::{
-    Clock, ClusterId, Delivery, Index, MemberId, MemoryBudget, Port, RaftStatus, Reply, RequestId,
+    Clock, ClusterId, Delivery, Index, MemberId, MemberStatus, MemoryBudget, Port, Reply, RequestId,
 };
 use rusd_proto::etcdserverpb::{InternalRaftRequest, Member, PutRequest};
 use rusd_proto::{ApplyReply, request};
@@ -67,7 +67,7 @@ fn new_core(log: Log) -> Core {
     };
     let (log, status) = (
         (log.into_tail(), Default::default()),
-        Arc::new(RaftStatus::default()),
+        MemberStatus::default(),
     );
     let mut core = Core::new(config, log, status, 0).unwrap();
     core.ruled(Ruling::Admitted);

@@ -98,7 +98,7 @@ pub fn start(
     writer: LogWriter,
     links: Links,
 ) -> std::io::Result<()> {
-    writer.attach(core.status.clone());
+    writer.attach(core.cells.clone());
     let persisted = mailbox.port("raft_persisted", CONTROL_QUEUE);
     let thread = WriterThread::start(writer.another(), persisted)?;
     let raft = Raft::new(core, (writer, thread), ports.deferring.clone(), links);

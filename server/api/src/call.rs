@@ -159,7 +159,7 @@ impl Api {
     }
 
     async fn lets_in(&self, rpc: impl Method, caller: &Caller) -> Result<(), EtcdError> {
-        if caller.requires_leader && self.context.raft.leader().is_none() {
+        if caller.requires_leader && self.context.status.raft.leader().is_none() {
             Box::pin(Consensus::of(&self.context).await_election(caller.deadline)).await;
         }
         self.meets_needs(rpc, caller)?;
@@ -168,7 +168,7 @@ impl Api {
 
     /// Whether this member is one that the caller wants an answer from.
     fn meets_needs(&self, rpc: impl Method, caller: &Caller) -> Result<(), EtcdError> {
-        let raft = &self.context.raft;
+        let raft = &self.context.status.raft;
         if raft.is_learner() && !rpc.is_served_by_learners() {
             return Err(EtcdError::LearnerUnsupported);
         }

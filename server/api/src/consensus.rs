@@ -4,7 +4,7 @@ use super::context::{Limits, ask};
 use super::stalls::Stalls;
 use rusd_messages::peers::AskLeader;
 use rusd_messages::raft::ReadIndex;
-use rusd_messages::{Clock, ClusterId, Index, MemberId, Port, Proposer, RaftStatus};
+use rusd_messages::{Clock, ClusterId, Index, MemberId, MemberStatus, Port, Proposer, RaftStatus};
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::{Code, EtcdError};
 use rusd_storage::{ReadAt, Views};
@@ -18,7 +18,8 @@ handles! {
         member: MemberId = context.member,
         limits: &'a Limits = &context.limits,
         clock: &'a Clock = &context.clock,
-        raft: &'a RaftStatus = &context.raft,
+        status: &'a MemberStatus = &context.status,
+        raft: &'a RaftStatus = &context.status.raft,
         views: &'a Views = &context.views,
         applied: &'a watch::Receiver<Index> = &context.applied,
         proposer: &'a Proposer = &context.proposer,
@@ -121,7 +122,7 @@ impl Consensus<'_> {
 
     /// Fails with the [`refusal`] while this member cannot follow the log.
     pub(super) fn check_serving(self) -> Result<(), EtcdError> {
-        match self.raft().vitals.can_serve() {
+        match self.status().can_serve() {
             true => Ok(()),
             false => Err(refusal()),
         }
@@ -129,11 +130,11 @@ impl Consensus<'_> {
 
     /// Resolves when [`check_serving`](Self::check_serving) begins to fail, with the error that ends a stream.
     pub(super) async fn until_unable(self) -> EtcdError {
-        let vitals = &self.raft().vitals;
+        let status = self.status();
         tokio::select! {
             biased;
-            () = vitals.overrun.raised() => {}
-            () = vitals.appends_paused.raised() => {}
+            () = status.raft.overrun.raised() => {}
+            () = status.disk.appends_paused.raised() => {}
         }
         EtcdError::Unhealthy
     }

@@ -21,8 +21,8 @@ use rusd_messages::watch::{
     CloseStream, FromStream, OpenStream, SinkLimits, SinkReady, WakeStreams,
 };
 use rusd_messages::{
-    Clock, ClusterId, Delivery, Index, LeaseId, MemberId, MemoryBudget, Pending, Port, Proposer,
-    Published, RaftStatus, Refused, Renewer, Reply, fatal,
+    Clock, ClusterId, Delivery, Index, LeaseId, MemberId, MemberStatus, MemoryBudget, Pending,
+    Port, Proposer, Published, Refused, Renewer, Reply, fatal,
 };
 use rusd_proto::EtcdError;
 use rusd_proto::conf_change::Change;
@@ -157,8 +157,8 @@ pub struct Context {
     pub guard: Guard,
     /// Renewals of leases.
     pub renewer: Renewer,
-    /// What Raft publishes.
-    pub raft: Arc<RaftStatus>,
+    /// What Raft and the other parts publish about this member.
+    pub status: MemberStatus,
     /// The read views that the state machine publishes.
     pub views: Views,
     /// The index through which the newest view has applied the log.

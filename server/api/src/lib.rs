@@ -125,7 +125,11 @@ impl Api {
     pub fn new(context: Context) -> Self {
         let memory = context.budget;
         Self {
-            write_gate: fairness::Gate::new(context.raft.clone(), context.applied.clone(), memory),
+            write_gate: fairness::Gate::new(
+                context.status.clone(),
+                context.applied.clone(),
+                memory,
+            ),
             context: Arc::new(context),
             insight: insight::Insight::default(),
             streams: watch::Streams::default(),

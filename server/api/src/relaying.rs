@@ -17,7 +17,7 @@ use futures_util::stream::BoxStream;
 use prometheus::IntGauge;
 use prost::Message;
 use rusd_messages::metrics::gauge;
-use rusd_messages::{MemberId, RaftStatus};
+use rusd_messages::{MemberId, MemberStatus, Writer};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_storage::ReadAt;
@@ -41,17 +41,16 @@ static RELAYING: LazyLock<IntGauge> = LazyLock::new(|| {
 });
 
 /// Why this member is relaying. None if it follows the log.
-pub fn cause(raft: &RaftStatus) -> Option<&'static str> {
-    let vitals = &raft.vitals;
-    if vitals.lacks_files.get() {
+pub fn cause(status: &MemberStatus) -> Option<&'static str> {
+    if status.disk.lacks_files.get() {
         Some(
             "missing_files: the data directory, the log or the storage was deleted, moved or replaced",
         )
-    } else if vitals.appends_paused.get() {
+    } else if status.disk.appends_paused.get() {
         Some("full_disk: the Raft log accepts no entries until the disk has free space")
-    } else if vitals.overrun.get() {
+    } else if status.raft.overrun.get() {
         Some("slow_disk: too many entries wait for the disk")
-    } else if vitals.relaying.get() {
+    } else if status.relaying.get() {
         Some("catching_up: the disk has recovered, and the member is still behind")
     } else {
         None
@@ -94,7 +93,7 @@ impl Api {
     }
 
     pub(crate) fn is_relaying(&self) -> bool {
-        cause(&self.context.raft).is_some()
+        cause(&self.context.status).is_some()
     }
 
     /// Whether a call must ask the core. A stream can return a revision just before this member applies it.
@@ -105,21 +104,24 @@ impl Api {
 
     /// Gives the core an input or a question, and publishes its state.
     pub fn with_relaying<T>(&self, work: impl FnOnce(&mut Core, &Facts) -> T) -> T {
-        let (context, raft) = (&self.context, &self.context.raft);
+        let (context, status) = (&self.context, &self.context.status);
         let mut core = (self.relaying.core.lock()).unwrap_or_else(PoisonError::into_inner);
         let facts = Facts {
-            takes_entries: raft.vitals.can_serve(),
+            takes_entries: status.can_serve(),
             revision: self.revision(),
-            lacks_files: raft.vitals.lacks_files.get(),
+            lacks_files: status.disk.lacks_files.get(),
             has_auth: context.auth_enabled(),
-            others_may_commit: raft.leader().is_some_and(|it| match it == context.member {
-                true => !raft.vitals.appends_paused.get(),
-                false => !context.connections.health().is_paused(it),
-            }),
+            others_may_commit: status
+                .raft
+                .leader()
+                .is_some_and(|it| match it == context.member {
+                    true => !status.disk.appends_paused.get(),
+                    false => !context.connections.health().is_paused(it),
+                }),
         };
         let result = work(&mut core, &facts);
         (self.relaying.returned).store(core.returned(), Ordering::Release);
-        if raft.vitals.relaying.set(core.is_behind()) {
+        if Writer::of(&status.relaying).set(core.is_behind()) {
             RELAYING.set(core.is_behind().into());
             // Wakes the streams of the health service.
             context.serving.send_modify(|_| {});
@@ -134,7 +136,7 @@ impl Api {
         consensus.until_unable().await;
         self.with_relaying(|core, _| core.log_stopped());
         tracing::warn!(
-            cause = cause(consensus.raft()),
+            cause = cause(consensus.status()),
             "this member cannot follow the Raft log; ending watches and relaying calls to another member"
         );
         let limit = consensus.limits().election_timeout;
@@ -192,7 +194,7 @@ impl Api {
             .filter(|_| rpc == Rpc::Range)
             .and_then(|it| pb::RangeRequest::decode(it.clone()).ok())
             .filter(|it| !it.serializable);
-        if self.context.raft.is_learner()
+        if self.context.status.raft.is_learner()
             && (linearizable.is_some() || !rpc.is_served_by_learners())
         {
             return Err(EtcdError::LearnerUnsupported);

@@ -6,7 +6,7 @@
 
 use prometheus::IntGauge;
 use rusd_messages::metrics::gauge;
-use rusd_messages::{Clock, Moment, RaftStatus};
+use rusd_messages::{Clock, MemberStatus, Moment};
 use std::fmt;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -63,7 +63,7 @@ impl fmt::Display for Stall {
 #[derive(Clone, Debug)]
 struct Watched {
     clock: Clock,
-    raft: Arc<RaftStatus>,
+    status: MemberStatus,
     /// Since when the thread of the state machine is waited for.
     machine_ticked: Arc<Moment>,
 }
@@ -71,14 +71,14 @@ struct Watched {
 impl Watched {
     fn stall(&self) -> Option<Stall> {
         // A write that waits for missing files says nothing about the disk.
-        if self.raft.vitals.lacks_files.get() {
+        if self.status.disk.lacks_files.get() {
             return None;
         }
         let parts = [
-            (Part::Log, &self.raft.writing),
-            (Part::Raft, &self.raft.ticked),
+            (Part::Log, &self.status.raft.writing),
+            (Part::Raft, &self.status.raft.ticked),
             (Part::StateMachine, &*self.machine_ticked),
-            (Part::Applying, &self.raft.applying),
+            (Part::Applying, &self.status.raft.applying),
         ];
         let now_ms = self.clock.now_ms();
         let stalls = parts.into_iter().filter_map(|(part, since)| {
@@ -102,10 +102,10 @@ pub struct Stalls {
 
 impl Stalls {
     /// Over what Raft and the state machine write down. Must be called inside a tokio runtime.
-    pub fn watch(clock: Clock, raft: Arc<RaftStatus>, machine_ticked: Arc<Moment>) -> Self {
+    pub fn watch(clock: Clock, status: MemberStatus, machine_ticked: Arc<Moment>) -> Self {
         let watched = Watched {
             clock,
-            raft,
+            status,
             machine_ticked,
         };
         LazyLock::force(&STALL_SECONDS);
@@ -120,7 +120,7 @@ impl Stalls {
 
     /// The same, unless the log is stalled and the other members commit without it. Clients do not notice that.
     pub fn noticeable(&self) -> Option<Stall> {
-        let raft = &self.watched.raft;
+        let raft = &self.watched.status.raft;
         self.stall()
             .filter(|it| it.part != Part::Log || raft.synced.covers(raft.committed()))
     }
@@ -151,33 +151,36 @@ async fn report(watched: Watched) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rusd_messages::Writer;
 
     #[test]
     fn p_12_whatever_a_write_waits_for_shows_when_it_gets_old() {
         let watched = Watched {
             clock: Clock::showing(60_000),
-            raft: Arc::default(),
+            status: MemberStatus::default(),
             machine_ticked: Arc::default(),
         };
         assert_eq!(watched.stall(), None, "before the first tick");
-        let raft = &watched.raft;
-        for (part, since) in [
-            (Part::Raft, &raft.ticked),
-            (Part::Log, &raft.writing),
-            (Part::StateMachine, &*watched.machine_ticked),
-            (Part::Applying, &raft.applying),
-        ] {
+        let raft = Writer::of(&watched.status.raft);
+        let machine = Writer::of(&watched.machine_ticked);
+        for part in [Part::Raft, Part::Log, Part::StateMachine, Part::Applying] {
+            let set_since = |at_ms| match part {
+                Part::Raft => raft.set_ticked(at_ms),
+                Part::Log => raft.set_writing(at_ms),
+                Part::StateMachine => machine.set(at_ms),
+                Part::Applying => raft.set_applying(at_ms),
+            };
             // Of a moment ago, however slow this machine is.
-            since.set(Some(u64::MAX / 2));
+            set_since(Some(u64::MAX / 2));
             assert_eq!(watched.stall(), None);
-            since.set(Some(0));
+            set_since(Some(0));
             let found = watched.stall();
             assert_eq!(found.map(|stall| stall.part), Some(part));
             assert!(found.is_some_and(|stall| stall.age >= Duration::from_secs(60)));
-            since.set(None);
+            set_since(None);
         }
-        raft.ticked.set(Some(0));
-        raft.writing.set(Some(30_000));
+        raft.set_ticked(Some(0));
+        raft.set_writing(Some(30_000));
         let text = watched.stall().map(|stall| stall.to_string());
         let text = text.unwrap_or_default();
         assert!(

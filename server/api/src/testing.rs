@@ -13,7 +13,8 @@ use rusd_messages::raft::{Propose, ReadIndex};
 use rusd_messages::reader::Read;
 use rusd_messages::watch::{CloseStream, FromStream, OpenStream, SinkLimits, SinkReady};
 use rusd_messages::{
-    Clock, ClusterId, Index, LiveLeases, MemberId, Port, Probe, Proposer, RaftStatus, Renewer, Term,
+    Clock, ClusterId, Index, LiveLeases, MemberId, MemberStatus, Port, Probe, Proposer, RaftStatus,
+    Renewer, Term, Writer,
 };
 use rusd_proto::request::RequestIds;
 use rusd_state::StateMachine;
@@ -30,7 +31,7 @@ pub const MAX_REQUEST_BYTES: usize = 1000;
 /// A member over an empty store that leads, with the receiving end of every port.
 pub struct World {
     pub api: Api,
-    pub raft: Arc<RaftStatus>,
+    pub raft: Writer<RaftStatus>,
     pub propose: Probe<Propose>,
     pub read_index: Probe<ReadIndex>,
     pub urgent_read_index: Probe<rusd_messages::raft::UrgentReadIndex>,
@@ -93,7 +94,8 @@ impl World {
         // It has run for a while, so that something can be old.
         let clock = Clock::showing(60_000);
         let member = MemberId(7);
-        let raft = Arc::new(RaftStatus::default());
+        let status = MemberStatus::default();
+        let raft = Writer::of(&status.raft);
         raft.set_leadership(Term(2), Some(member));
         raft.set_reads_are_local(true);
         let store = MvccStore::open(Arc::new(Memory::new()), MvccOptions::default()).unwrap();
@@ -134,13 +136,13 @@ impl World {
                 watch::Sender::default(),
             ),
             renewer: Renewer::new(live_leases.clone(), keep_alive_port),
-            raft: raft.clone(),
+            status: status.clone(),
             views: machine.views(),
             applied: watch::channel(Index(0)).1,
             published: Arc::default(),
             serving: say_serving,
             stop_serving_on_defragment: true,
-            stalls: Stalls::watch(clock, raft.clone(), Arc::default()),
+            stalls: Stalls::watch(clock, status, Arc::default()),
             clock,
             budget: &rusd_messages::MemoryBudget::AMPLE,
             ports: Ports {

@@ -114,7 +114,7 @@ async fn a_shutdown_waits_for_unary_calls_through_an_election_but_not_without_a_
     world.raft.set_leadership(Term(3), None);
     // A time in the future counts as just now, however slow this test is.
     for (lost_ms, waits) in [(None, false), (Some(0), false), (Some(u64::MAX / 2), true)] {
-        world.raft.leader_lost.set(lost_ms);
+        world.raft.set_leader_lost(lost_ms);
         let deadline = tokio::time::Instant::now() + Duration::from_secs(5);
         assert_eq!(world.api.finish_unary_calls(deadline).await, waits);
     }
@@ -256,7 +256,7 @@ async fn g_13_long_work_is_waited_for_while_the_member_gets_on() {
         unanswered(world.api.defragment(&caller, request))
     };
     assert_eq!(defragment().await, (None, Duration::from_secs(60)));
-    world.raft.writing.set(Some(0));
+    world.raft.set_writing(Some(0));
     let expected = (Some(EtcdError::Timeout), Duration::from_secs(7));
     assert_eq!(defragment().await, expected);
 }
@@ -336,13 +336,13 @@ async fn a_lease_read_waits_for_the_commit_index_and_sends_no_message() {
         let mut read = std::pin::pin!(world.api.context().linearize());
         poll_fn(|context| Poll::Ready(read.as_mut().poll(context))).await
     };
-    world.raft.lease_expiry.set(Some(u64::MAX - 1));
+    world.raft.set_lease_expiry(Some(u64::MAX - 1));
     assert_eq!(linearize().await, Poll::Ready(Ok(())));
     // A follower may have acknowledged this entry. The state machine of this world never applies it.
     world.raft.set_committed(Index(1));
     assert_eq!(linearize().await, Poll::Ready(Err(EtcdError::Stopped)));
     assert!(world.read_index.next().is_none());
-    world.raft.lease_expiry.set(Some(1));
+    world.raft.set_lease_expiry(Some(1));
     assert_eq!(linearize().await, Poll::Pending);
     assert!(world.read_index.next().is_some());
 }

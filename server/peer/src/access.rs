@@ -121,7 +121,7 @@ impl PeerServer {
             return Ok(remote);
         }
         // This member may be behind. A leader is not, and the URLs in its flags may have new owners.
-        if self.api.context().raft.leader() != Some(self.identity.member) {
+        if self.api.context().status.raft.leader() != Some(self.identity.member) {
             self.peers.refresh_listing(Some(from));
         }
         let introduced = self.identity.credential.introduced(from, headers);

@@ -243,7 +243,7 @@ impl Round<'_> {
                     context.header_at(number("etcd_debugging_mvcc_current_revision") as i64),
                 ),
                 version: versions.etcdserver,
-                leader: context.raft.leader().map_or(0, |it| it.0),
+                leader: context.status.raft.leader().map_or(0, |it| it.0),
                 db_size: number("etcd_mvcc_db_total_size_in_bytes") as i64,
                 db_size_in_use: number("etcd_mvcc_db_total_size_in_use_in_bytes") as i64,
                 raft_index: number("etcd_server_proposals_committed_total") as u64,

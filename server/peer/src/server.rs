@@ -341,7 +341,7 @@ impl PeerServer {
         if let Ok(modes) = HeaderValue::try_from(self.peers.modes().modes().to_string()) {
             response.headers_mut().insert(handshake::MODES, modes);
         }
-        if self.api.context().raft.vitals.compresses_log.get() {
+        if self.api.context().status.log.compresses.get() {
             let lz4 = HeaderValue::from_static("lz4");
             response
                 .headers_mut()

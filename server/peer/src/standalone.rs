@@ -42,7 +42,7 @@ async fn watch(check: Check, peers: &Peers, api: &Api, interval: Duration) {
     loop {
         tokio::time::sleep(interval).await;
         checker.changed(context.published.load_full());
-        checker.leader(context.raft.leader());
+        checker.leader(context.status.raft.leader());
         checker.tick(0);
         let mut effects = checker.effects();
         while let Some(effect) = effects.pop() {

@@ -235,7 +235,7 @@ impl Dial for Tunnels {
             .iter()
             .map(|it| (MemberId(it.id), it.is_learner));
         let capable = members.filter(|it| context.connections.supports(it.0, Capability::Relay));
-        rank_peers(capable, context.raft.leader())
+        rank_peers(capable, context.status.raft.leader())
     }
 
     fn dial<'a>(

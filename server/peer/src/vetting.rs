@@ -14,7 +14,7 @@ use rusd_messages::cells::outbox::PeerQueue;
 use rusd_messages::lineage::Lineage;
 use rusd_messages::raft::{PeerEvent, Step};
 use rusd_messages::vetting::{Contact, Judgement, PeerInput, Sighting};
-use rusd_messages::{MemberId, Port, Published, RaftStatus, Refused, Reply};
+use rusd_messages::{MemberId, MemberStatus, Port, Published, Refused, Reply};
 use rusd_proto::Incarnation;
 use rusd_settings::EtcdUrl;
 use std::net::IpAddr;
@@ -29,7 +29,7 @@ const DEFAULT_URL: &str = "http://localhost:2380";
 /// See the module.
 #[derive(Debug)]
 pub struct Vetting {
-    raft: Arc<RaftStatus>,
+    status: MemberStatus,
     pub(super) inputs: Port<PeerInput>,
     token: u64,
     /// This member's start before the present one. None if this start has forced a new cluster.
@@ -69,13 +69,13 @@ fn is_sent_to_own_url(shared: &Shared, headers: &HeaderMap) -> bool {
 impl Vetting {
     /// Reports to Raft through `inputs`.
     pub fn new(
-        raft: Arc<RaftStatus>,
+        status: MemberStatus,
         inputs: Port<PeerInput>,
         token: &str,
         previous: Option<Incarnation>,
     ) -> Self {
         Self {
-            raft,
+            status,
             inputs,
             token: position::token_digest(token),
             previous,
@@ -121,19 +121,20 @@ impl Vetting {
         headers: &mut HeaderMap,
     ) {
         let joined = self
-            .raft
-            .joined()
+            .status
+            .joined
+            .get()
             .filter(|_| !self.has_met_etcd.load(Ordering::SeqCst));
         let position = Position {
             member: shared.identity.member.0,
             history: shared.connections.history(),
             token: self.token,
-            applied: self.raft.applied().0,
+            applied: self.status.raft.applied().0,
             joined: joined.map(|it| it.0),
             knows: knows.map(|it| (it.number, it.mark)),
         };
         position.write(headers);
-        if let Some(claims) = self.raft.vetted.read(|it| it.claims) {
+        if let Some(claims) = self.status.raft.vetted.read(|it| it.claims) {
             position::write_claims(&claims, headers);
         }
     }
@@ -229,7 +230,7 @@ impl Vetted {
             self.id,
             position::process(headers, self.own.token),
             contact,
-            self.own.raft.applied(),
+            self.own.status.raft.applied(),
             self.shared.published.load_full(),
             self.own.serves.load(Ordering::SeqCst),
         ));
@@ -317,6 +318,7 @@ impl Vetted {
 
     fn is_forked(&self) -> bool {
         self.own
+            .status
             .raft
             .vetted
             .read(|it| it.forked.contains_key(&self.id))
@@ -326,6 +328,7 @@ impl Vetted {
     pub(super) fn check(&self, process: Incarnation) -> Result<(), Refusal> {
         response_to(
             self.own
+                .status
                 .raft
                 .vetted
                 .read(|it| match it.exclusive.get(&self.id) {

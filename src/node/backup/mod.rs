@@ -25,7 +25,7 @@ use rusd_messages::backup::BackUp;
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::mvcc::{Digest, DigestAt, PinState};
 use rusd_messages::raft::ReadIndex;
-use rusd_messages::{Clock, Index, MemoryBudget, Port, RaftStatus, Reply, Stop};
+use rusd_messages::{Clock, Index, MemberStatus, MemoryBudget, Port, Reply, Stop, Writer};
 use rusd_mvcc::Publications;
 use rusd_peer::{Archives, Peers};
 use rusd_raft::log::reader::LogReader;
@@ -163,7 +163,7 @@ struct LiveMember {
     lineage: Mutex<(Stored, bool)>,
     connections: Arc<Connections>,
     log: LogReader,
-    status: Arc<RaftStatus>,
+    status: MemberStatus,
     publications: Publications,
     read_index: Port<ReadIndex>,
     mvcc: rusd_mvcc::Ports,
@@ -214,7 +214,7 @@ impl Member for LiveMember {
         let view = self.publications.views.load();
         let applied = view.applied_index();
         // While a snapshot is installed, the view is ahead of a log whose last entries may never have been committed.
-        let is_in_log = applied <= self.status.committed().0;
+        let is_in_log = applied <= self.status.raft.committed().0;
         let published = self.publications.published.load();
         let lower = published.members.iter().filter(|it| it.id < self.id);
         Sample {
@@ -226,19 +226,19 @@ impl Member for LiveMember {
                 since_ms: 0,
             },
             log_begins_after: self.log.begins_after().map_or(applied, |index| index.0),
-            leader: self.status.leader().map(|leader| leader.0),
+            leader: self.status.raft.leader().map(|leader| leader.0),
             members: published.members.len() as u64,
             rank: lower.count() as u64,
         }
     }
 
     fn hold(&self, index: u64) {
-        self.status.set_log_hold(Index(index));
+        Writer::of(&self.status.log_hold).set(Some(Index(index)));
     }
 
     fn entries(&self, after: u64, through: u64, bytes_max: u64) -> Result<Option<Vec<Entry>>> {
         // Until an applied entry is synced, the files may hold an uncommitted one at its index.
-        if !self.status.synced.wait(Index(through), SYNC_TIMEOUT) {
+        if !self.status.raft.synced.wait(Index(through), SYNC_TIMEOUT) {
             return Err(ArchiveError::local(format!(
                 "entry {through} was not synced to the Raft log within {SYNC_TIMEOUT:?}; check this member's disk"
             )));
@@ -289,10 +289,10 @@ impl Member for LiveMember {
         let mut around = Surroundings {
             memory: self.budget.limit,
             last_index: self.log.last_index().map_or(0, |index| index.0),
-            committed: self.status.committed().0,
+            committed: self.status.raft.committed().0,
             ..Surroundings::default()
         };
-        let waits = [&self.status.ticked, &self.status.writing];
+        let waits = [&self.status.raft.ticked, &self.status.raft.writing];
         around.raft_waits_since_ms = waits.into_iter().filter_map(|it| it.get()).min();
         let clocks = self.connections.clocks().into_iter();
         around.clocks = clocks

@@ -50,7 +50,7 @@ impl Cluster {
     /// The intent is at least as new as the members and the applied index, and the commit index covers it.
     pub(super) fn view(&self) -> Box<View> {
         let Context {
-            raft,
+            status,
             connections,
             member: own,
             ..
@@ -75,11 +75,11 @@ impl Cluster {
         Box::new(View {
             cluster: self.context.cluster.0,
             member: own.0,
-            leader: raft.leader().map_or(0, |it| it.0),
-            committed: raft.committed().0,
+            leader: status.raft.leader().map_or(0, |it| it.0),
+            committed: status.raft.committed().0,
             applied,
             is_sound: self.context.stalls.stall().is_none()
-                && !raft.is_stopping()
+                && !status.stopping.get()
                 && !published.has_alarm_of(*own, pb::AlarmType::Corrupt),
             members: published.members.iter().map(member_of).collect(),
             removed: published.removed.iter().map(|it| it.0).collect(),

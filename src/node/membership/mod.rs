@@ -195,7 +195,7 @@ impl Membership {
                     .context
                     .connections
                     .set_history(self.owner().history);
-                let successors = cluster.context.raft.succession.successors.get();
+                let successors = cluster.context.status.raft.successors.get();
                 self.input(Input::View(cluster.view(), successors));
             }
             outcome.into_iter().for_each(|it| self.input(it));

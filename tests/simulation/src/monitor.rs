@@ -4,7 +4,7 @@ use rusd_leadership::health::{Effects, Facts, Health};
 use rusd_leadership::priority::{self, PriorityConfig};
 use rusd_messages::cells::peer_health::Reports;
 use rusd_messages::health::Report;
-use rusd_messages::{MemberId, RaftStatus};
+use rusd_messages::{MemberId, MemberStatus};
 
 /// The leadership actor ticks at least at each multiple of this time.
 const ROUND_MS: u64 = 1_000;
@@ -35,15 +35,14 @@ impl Monitor {
     }
 
     /// Adds the reports and the published facts to `facts`. Also returns when the next tick is due.
-    pub fn tick(&mut self, now_ms: u64, mut facts: Facts, status: &RaftStatus) -> (Effects, u64) {
+    pub fn tick(&mut self, now_ms: u64, mut facts: Facts, status: &MemberStatus) -> (Effects, u64) {
         self.reports.retain(|id, _| facts.reporting.contains(id));
         facts.reports = self.reports.clone();
-        let vitals = &status.vitals;
-        (facts.syncs, facts.writing_since_ms) = (vitals.syncs.totals(), status.writing.get());
-        facts.is_paused = vitals.appends_paused.get();
+        (facts.syncs, facts.writing_since_ms) = (status.log.syncs.get(), status.raft.writing.get());
+        facts.is_paused = status.disk.appends_paused.get();
         facts.is_short = facts.is_paused;
-        facts.is_overrun = vitals.overrun.get();
-        facts.is_outpaced = status.succession.outpaced.get();
+        facts.is_overrun = status.raft.overrun.get();
+        facts.is_outpaced = status.raft.outpaced.get();
         let effects = self.core.tick(now_ms, facts);
         let round_ms = (now_ms + 1).next_multiple_of(ROUND_MS);
         (
@@ -56,17 +55,17 @@ impl Monitor {
 }
 
 /// What Raft publishes. A member is not healthy while a write or an apply has taken `limit_ms`.
-pub fn raft_facts(status: &RaftStatus, now_ms: u64, limit_ms: u64) -> priority::Facts {
-    let mut waits = [status.writing.get(), status.applying.get()]
+pub fn raft_facts(status: &MemberStatus, now_ms: u64, limit_ms: u64) -> priority::Facts {
+    let mut waits = [status.raft.writing.get(), status.raft.applying.get()]
         .into_iter()
         .flatten();
     priority::Facts {
-        term: status.term(),
-        leader: status.leader(),
-        committed: status.committed(),
-        applied: status.applied(),
+        term: status.raft.term(),
+        leader: status.raft.leader(),
+        committed: status.raft.committed(),
+        applied: status.raft.applied(),
         is_healthy: waits.all(|since_ms| now_ms < since_ms + limit_ms),
-        is_stopping: status.is_stopping(),
+        is_stopping: status.stopping.get(),
         moved: None,
     }
 }

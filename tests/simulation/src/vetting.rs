@@ -2,7 +2,7 @@
 
 use crate::random::Random;
 use rusd_messages::vetting::Process;
-use rusd_messages::{MemberId, RaftStatus};
+use rusd_messages::{MemberId, MemberStatus};
 use rusd_proto::Incarnation;
 use rusd_raft::vetting::VettingConfig;
 
@@ -20,19 +20,19 @@ pub fn next_start(stored: &mut Incarnation, random: &mut Random) -> VettingConfi
 }
 
 /// What a process states about itself in each request and response.
-pub fn describe(incarnation: Incarnation, status: &RaftStatus) -> Process {
+pub fn describe(incarnation: Incarnation, status: &MemberStatus) -> Process {
     Process {
         incarnation: Some(incarnation),
-        claims: status.vetted.read(|it| it.claims),
-        applied: Some(status.applied()),
-        joined: status.joined(),
+        claims: status.raft.vetted.read(|it| it.claims),
+        applied: Some(status.raft.applied()),
+        joined: status.joined.get(),
         ..Process::default()
     }
 }
 
 /// Whether an open stream from a process must end.
-pub fn excludes(status: &RaftStatus, member: MemberId, process: Incarnation) -> bool {
-    status.vetted.read(|it| {
+pub fn excludes(status: &MemberStatus, member: MemberId, process: Incarnation) -> bool {
+    status.raft.vetted.read(|it| {
         it.forked.get(&member) == Some(&process)
             || it.exclusive.get(&member).is_some_and(|it| *it != process)
     })

@@ -396,12 +396,4 @@ impl Health {
         self.links.works(id)
             && report.is_none_or(|it| self.has_space_and_links(id, it) && !self.is_slower(it))
     }
-
-    /// The other voters that are not [fit](Self::is_fit).
-    pub(crate) fn unfit(&self) -> Vec<MemberId> {
-        let voters = self.facts.voters.iter().copied();
-        voters
-            .filter(|it| *it != self.config.member && !self.is_fit(*it))
-            .collect()
-    }
 }

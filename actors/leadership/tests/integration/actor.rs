@@ -6,7 +6,9 @@ use rusd_messages::cells::connections::{Connection, Connections};
 use rusd_messages::leadership::{HandOver, Joined, LeaderCommand, Notice, NoticeKind};
 use rusd_messages::members::MembersChanged;
 use rusd_messages::raft::TransferLeader;
-use rusd_messages::{Index, MemberId, Port, Probe, Published, RaftStatus, Reply, Stop, Term, Tick};
+use rusd_messages::{
+    Index, MemberId, MemberStatus, Port, Probe, Published, Reply, Stop, Term, Tick,
+};
 use rusd_proto::etcdserverpb::Member;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,18 +29,18 @@ struct World {
 fn with_actor(leader: MemberId, priority: u32, test: impl FnOnce(&World)) {
     let system = actix::System::new();
     let arbiter = system.block_on(async { actix::Arbiter::new() });
-    let (raft, connections) = (Arc::<RaftStatus>::default(), Arc::<Connections>::default());
+    let (status, connections) = (MemberStatus::default(), Arc::<Connections>::default());
     let connection = Connection {
         since_ms: 0,
         version: "3.7.0".to_owned(),
         is_etcd: false,
     };
     connections.set(PEER, Some(connection));
-    raft.set_leadership(TERM, Some(leader));
+    rusd_messages::Writer::of(&status.raft).set_leadership(TERM, Some(leader));
     let ((transfer, transfers), (command, commands), (notice, notices)) =
         (Port::probe(1), Port::probe(1), Port::probe(8));
     let links = Links {
-        raft,
+        status,
         connections,
         outbox: Arc::default(),
         transfer,

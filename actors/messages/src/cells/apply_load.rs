@@ -1,5 +1,6 @@
 //! The load on the state machine. Writer: the state machine. Readers: the write scheduler and the disk monitor.
 
+use super::writer::Writer;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
@@ -37,21 +38,20 @@ impl ApplyLoad {
         self.unwritten_bytes.load(Ordering::Relaxed)
     }
 
-    /// Publishes them.
-    pub fn set_unwritten_bytes(&self, bytes: usize) {
-        self.unwritten_bytes.store(bytes as u64, Ordering::Relaxed);
-    }
-
     /// The estimated memory of the key index.
     pub fn index_bytes(&self) -> u64 {
         self.index_bytes.load(Ordering::Relaxed)
     }
 
-    /// Publishes that estimate.
-    pub fn set_index_bytes(&self, bytes: u64) {
-        self.index_bytes.store(bytes, Ordering::Relaxed);
+    /// Wakes `waiter` once, at the first group that leaves [`ApplyLoad::bytes`] at `bytes` or more. It replaces the
+    /// previous waiter.
+    pub fn wake_at(&self, bytes: u64, waiter: flume::Sender<()>) {
+        self.wake_at_bytes.store(bytes, Ordering::Relaxed);
+        *self.waiter.lock().unwrap_or_else(PoisonError::into_inner) = Some(waiter);
     }
+}
 
+impl Writer<ApplyLoad> {
     /// Counts a group of entries.
     pub fn add(&self, entries: usize, bytes: usize) {
         self.entries.fetch_add(entries as u64, Ordering::Relaxed);
@@ -62,11 +62,14 @@ impl ApplyLoad {
         }
     }
 
-    /// Wakes `waiter` once, at the first group that leaves [`ApplyLoad::bytes`] at `bytes` or more. It replaces the
-    /// previous waiter.
-    pub fn wake_at(&self, bytes: u64, waiter: flume::Sender<()>) {
-        self.wake_at_bytes.store(bytes, Ordering::Relaxed);
-        *self.waiter.lock().unwrap_or_else(PoisonError::into_inner) = Some(waiter);
+    /// Publishes [`ApplyLoad::unwritten_bytes`].
+    pub fn set_unwritten_bytes(&self, bytes: usize) {
+        self.unwritten_bytes.store(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// Publishes [`ApplyLoad::index_bytes`].
+    pub fn set_index_bytes(&self, bytes: u64) {
+        self.index_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Publishes whether the engine is behind.
@@ -81,7 +84,7 @@ mod tests {
 
     #[test]
     fn a_waiter_is_woken_once_when_enough_bytes_are_applied() {
-        let (load, (waiter, woken)) = (ApplyLoad::default(), flume::bounded(2));
+        let (load, (waiter, woken)) = (Writer::<ApplyLoad>::default(), flume::bounded(2));
         load.wake_at(100, waiter);
         for (bytes, wakes) in [(99, 0), (1, 1), (500, 1)] {
             load.add(1, bytes);

@@ -2,10 +2,11 @@
 //!
 //! | cell | writer | readers |
 //! |---|---|---|
-//! | [`raft_status`] | Raft, and those that its fields name | handlers, health, metrics |
-//! | [`apply_load`], a part of it | state machine | the write scheduler |
-//! | [`succession`], a part of it | Raft | Raft, leadership, lease timer, automatic membership |
-//! | [`vetted`], a part of it | Raft | the connections to other members, members |
+//! | [`status`] | each of its cells names its own | |
+//! | [`raft_status`], one of them | Raft | handlers, health, metrics, most actors |
+//! | [`disk_status`], one of them | disk monitor | Raft, its log, handlers, leadership |
+//! | [`apply_load`], one of them | state machine | the write scheduler, disk monitor |
+//! | [`vetted`], a part of Raft's | Raft | the connections to other members, members |
 //! | [`published`] | state machine | handlers, members |
 //! | [`live_leases`] | state machine, lease timer and handlers: see its own page | all three |
 //! | [`simple_tokens`] | state machine; handlers note each use | handlers |
@@ -13,14 +14,16 @@
 //! | [`sink`] | watch hub | one gRPC stream |
 //! | [`outbox`] | Raft, leadership | the connections to other members |
 //! | [`connections`] | the connections to other members | handlers, members, leadership, Raft |
-//! | [`peer_health`], a part of it | the same connections, leadership | leadership, handlers |
+//! | [`peer_health`], a part of it | the same connections | leadership, handlers |
 //!
+//! Only a [`writer::Writer`] changes a cell of the status.
 //! A [`moment`] is a part of such a cell, or one by itself. [`capabilities`] are a part of the connections.
 //! A [`key_set`] and the [`history_holds`] are parts of [`watch_demand`].
 
 pub mod apply_load;
 pub mod capabilities;
 pub mod connections;
+pub mod disk_status;
 pub mod history_holds;
 pub mod key_set;
 pub mod live_leases;
@@ -32,8 +35,8 @@ pub mod raft_status;
 pub mod simple_tokens;
 pub mod sink;
 pub mod space_wait;
-pub mod succession;
+pub mod status;
 pub mod synced_log;
 pub mod vetted;
-pub mod vitals;
 pub mod watch_demand;
+pub mod writer;

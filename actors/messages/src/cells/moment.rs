@@ -19,12 +19,11 @@ impl Default for Moment {
 }
 
 impl Moment {
-    /// Writes it down, in milliseconds.
-    pub fn set(&self, at_ms: Option<u64>) {
+    pub(crate) fn store(&self, at_ms: Option<u64>) {
         self.0.store(at_ms.unwrap_or(NONE), Ordering::Release);
     }
 
-    /// What was written down last.
+    /// What was published last, in milliseconds.
     pub fn get(&self) -> Option<u64> {
         Some(self.0.load(Ordering::Acquire)).filter(|at_ms| *at_ms != NONE)
     }

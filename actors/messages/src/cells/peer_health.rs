@@ -1,4 +1,4 @@
-//! The health of the peers. The transport writes their reports, and the leadership actor its conclusions.
+//! The health reports of the peers. Writer: the transport.
 
 use crate::health::Report;
 use crate::{Clock, MemberId};
@@ -23,30 +23,10 @@ pub struct PeerHealth {
     reader: OnceLock<Waker>,
     /// When each peer that cannot be dialled has last called this member.
     callers: Mutex<BTreeMap<MemberId, u64>>,
-    /// The voters with which this member needs a link before it is first ready.
-    pub awaited: MemberList,
-    /// The peers that should not become the leader.
-    pub unfit: MemberList,
 }
-
-/// A published list of members.
-#[derive(Debug, Default)]
-pub struct MemberList(Mutex<Vec<MemberId>>);
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-impl MemberList {
-    /// The list.
-    pub fn get(&self) -> Vec<MemberId> {
-        locked(&self.0).clone()
-    }
-
-    /// Replaces the list.
-    pub fn set(&self, members: Vec<MemberId>) {
-        *locked(&self.0) = members;
-    }
 }
 
 impl PeerHealth {

@@ -61,8 +61,7 @@ impl SpaceWait {
         self.state().blocked > 0
     }
 
-    /// A measurement has ended. The blocked writes are repeated if they `may_wait`, and fail otherwise.
-    pub fn release(&self, may_wait: bool) {
+    pub(super) fn release(&self, may_wait: bool) {
         let mut state = self.state();
         state.may_wait = may_wait;
         state.measurements += 1;

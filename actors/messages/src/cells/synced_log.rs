@@ -29,8 +29,7 @@ impl Default for SyncedLog {
 }
 
 impl SyncedLog {
-    /// Publishes the last entry that is committed and synced.
-    pub fn set(&self, through: Index) {
+    pub(super) fn store(&self, through: Index) {
         self.through.store(through.0, SeqCst);
         if self.waiters.load(SeqCst) > 0 {
             // A waiter holds the lock from its check until it sleeps.
@@ -64,11 +63,11 @@ mod tests {
     #[test]
     fn a_waiter_continues_only_when_its_entry_is_synced() {
         let log = SyncedLog::default();
-        log.set(Index(4));
+        log.store(Index(4));
         assert!(!log.wait(Index(5), Duration::from_millis(1)));
         std::thread::scope(|scope| {
             scope.spawn(|| assert!(log.wait(Index(6), Duration::from_secs(3_600))));
-            (5..=6).for_each(|index| log.set(Index(index)));
+            (5..=6).for_each(|index| log.store(Index(index)));
         });
     }
 }

@@ -26,8 +26,7 @@ pub struct Decisions {
 pub struct Vetted(RwLock<Decisions>);
 
 impl Vetted {
-    /// Publishes new decisions.
-    pub fn set(&self, decisions: Decisions) {
+    pub(super) fn store(&self, decisions: Decisions) {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = decisions;
     }
 

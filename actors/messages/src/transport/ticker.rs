@@ -168,7 +168,7 @@ pub trait Ticking: Actor<Context = Context<Self>> + Handler<TimerExpired> {
 
 fn publish(actor: &impl Ticking, since_ms: u64) {
     if let Some(moment) = actor.waited_for() {
-        moment.set(Some(since_ms));
+        moment.store(Some(since_ms));
     }
 }
 

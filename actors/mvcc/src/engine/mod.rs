@@ -35,7 +35,7 @@ use crate::core::batching::BATCHES_OUT_MAX;
 use persist::Persister;
 use rusd_messages::mvcc::EngineWrote;
 use rusd_messages::raft::EnginePersisted;
-use rusd_messages::{Index, MemoryBudget, Port, RaftStatus, Reply};
+use rusd_messages::{Index, MemberStatus, MemoryBudget, Port, Reply};
 use rusd_proto::EtcdError;
 use rusd_state::StateMachine;
 use rusd_state::snapshot::{Pin, Pinning};
@@ -136,7 +136,7 @@ pub type MemoryCheck = fn() -> Result<(), String>;
 /// What the engine's threads send to, and what they read.
 pub struct EngineLinks {
     /// Batches wait until this Raft has synced their entries.
-    pub raft: Arc<RaftStatus>,
+    pub status: MemberStatus,
     /// Runs before each page of a defragmentation, and aborts it by failing.
     pub check_memory: MemoryCheck,
     /// Gets each batch that is written.

@@ -53,11 +53,11 @@ impl Writer {
             let now_ms = (now - self.epoch).as_millis() as u64;
             self.take_news();
             if let Some(index) = self.core.awaited_entry()
-                && !self.links.raft.synced.covers(index)
+                && !self.links.status.raft.synced.covers(index)
                 // A log that lacks files may never sync again. A snapshot must not wait for it.
-                && !(self.links.raft.vitals.lacks_files.get() && self.pins.load(Ordering::Relaxed) > 0)
+                && !(self.links.status.disk.lacks_files.get() && self.pins.load(Ordering::Relaxed) > 0)
             {
-                if !self.links.raft.synced.wait(index, LOG_WAIT) && queue.is_disconnected() {
+                if !self.links.status.raft.synced.wait(index, LOG_WAIT) && queue.is_disconnected() {
                     return;
                 }
                 now = Instant::now();

@@ -105,7 +105,7 @@ impl World {
             members: vec![members],
             clock: Clock::start(),
             read,
-            raft: Arc::default(),
+            status: Default::default(),
             check_memory: || Ok(()),
         };
         let ((mailbox, ports), budget) = (rusd_mvcc::mailbox(), &MemoryBudget::AMPLE);

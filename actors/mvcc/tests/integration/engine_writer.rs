@@ -61,7 +61,7 @@ impl World {
             },
         };
         let links = EngineLinks {
-            raft: Default::default(),
+            status: Default::default(),
             check_memory,
             wrote,
             replaced,

@@ -75,10 +75,7 @@ impl Ticking for Raft {
         self.deferring.give_commands(&mut self.core);
         self.core.tick(now_ms);
         let busy = Handle::current().metrics().worker_total_busy_duration(0);
-        self.core
-            .status
-            .succession
-            .set_busy_ms(busy.as_millis() as u64);
+        self.core.status.set_busy_ms(busy.as_millis() as u64);
         self.deferring.release();
         self.input(0, context, |_| {});
     }

@@ -19,7 +19,7 @@ impl Core {
             MessageType::MsgPropose => self.is_flooded(),
             MessageType::MsgAppend => {
                 !message.entries.is_empty()
-                    && (self.status.vitals.appends_paused.get() || self.outruns_engine())
+                    && (self.cells.disk.appends_paused.get() || self.outruns_engine())
             }
             _ => false,
         }
@@ -28,9 +28,9 @@ impl Core {
     /// Whether a paused log keeps this member from campaigning. Call it once per heartbeat. When the pause begins, it
     /// fails the requests in flight, because this member would not see their outcome.
     pub(super) fn disk_is_full(&mut self) -> bool {
-        let vitals = &self.status.vitals;
+        let disk = &self.cells.disk;
         let is_paused =
-            vitals.appends_paused.get() && (!self.is_sole_voter() || vitals.lacks_files.get());
+            disk.appends_paused.get() && (!self.is_sole_voter() || disk.lacks_files.get());
         if !std::mem::replace(&mut self.was_paused, is_paused) && is_paused {
             self.proposals.fail_all(&EtcdError::Timeout);
             self.reads.fail_all(&EtcdError::Unhealthy);
@@ -42,7 +42,7 @@ impl Core {
     /// Only committed entries count, because the others may need a further append to commit.
     fn outruns_engine(&self) -> bool {
         let bytes = (self.kept_log.sizes).unpersisted_through(self.gate.committed());
-        (self.status.unpersisted_bytes_max()).is_some_and(|bytes_max| bytes > bytes_max)
+        (self.cells.disk.unpersisted_bytes_max.get()).is_some_and(|bytes_max| bytes > bytes_max)
     }
 
     /// Whether forwarded proposals are dropped. They cannot wait, because acknowledgements follow on their stream.

@@ -99,8 +99,7 @@ mod tests {
     use crate::log::{LogError, LogTail, StableEntries, Truncated, Vote};
     use crate::{Core, CoreConfig};
     use raft::eraftpb::Entry;
-    use rusd_messages::{MemberId, MemoryBudget, RaftStatus};
-    use std::sync::Arc;
+    use rusd_messages::{MemberId, MemberStatus, MemoryBudget};
 
     struct Empty;
 
@@ -135,7 +134,7 @@ mod tests {
             has_promised: false,
             budget: MemoryBudget::AMPLE.raft,
         };
-        let (log, status) = ((tail, Default::default()), Arc::new(RaftStatus::default()));
+        let (log, status) = ((tail, Default::default()), MemberStatus::default());
         Core::new(config, log, status, 0).unwrap()
     }
 

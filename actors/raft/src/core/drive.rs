@@ -298,7 +298,7 @@ impl Core {
             self.publish_vetting();
         }
         self.in_flight = Some(append.ready);
-        self.status.writing.set(Some(self.now_ms));
+        self.status.set_writing(Some(self.now_ms));
         self.disk.write_begins(self.now_ms);
         effects.push(Effect::Append(append));
     }
@@ -308,7 +308,7 @@ impl Core {
     fn truncation_is_overdue(&self) -> bool {
         self.truncate.is_some()
             && (self.stopping
-                || self.status.retained_bytes_max().is_some()
+                || self.cells.disk.retained_bytes_max.get().is_some()
                 || self.now_ms >= self.truncate_since_ms + limits::TRUNCATION_DELAY_MS_MAX)
     }
 
@@ -320,10 +320,10 @@ impl Core {
         }
         if now.leader.is_some() && now.leader != self.standing.leader {
             self.leader_changes += 1;
-            self.status.elected.set(Some(self.now_ms));
+            self.status.set_elected(Some(self.now_ms));
         }
         if now.leader.is_none() && self.standing.leader.is_some() {
-            self.status.leader_lost.set(Some(self.now_ms));
+            self.status.set_leader_lost(Some(self.now_ms));
         }
         if now.role != self.standing.role || now.leader != self.standing.leader {
             let leader = now.leader.unwrap_or_default();
@@ -347,7 +347,7 @@ impl Core {
         let Standing { term, leader, .. } = self.standing;
         self.status.set_committed(self.gate.committed());
         self.status.set_applied(self.applied);
-        self.status.applying.set(self.applying.since_ms());
+        self.status.set_applying(self.applying.since_ms());
         self.status
             .set_unpersisted_bytes(self.kept_log.sizes.unpersisted());
 

@@ -27,7 +27,7 @@ impl Core {
     pub fn command(&mut self, command: LeaderCommand) {
         match command {
             LeaderCommand::Resign(term) => self.resigns_in = Some(term),
-            LeaderCommand::Successors(ranked) => self.status.succession.successors.set(ranked),
+            LeaderCommand::Successors(ranked) => self.status.set_successors(ranked),
         }
     }
 
@@ -36,7 +36,7 @@ impl Core {
         if let Some((term, called_ms)) = self.called.take_if(|_| !self.gate.leads())
             && self.now_ms <= called_ms + 2 * self.config.election_ms
         {
-            self.status.succession.set_handed_over(term, self.applied);
+            self.status.set_handed_over(term, self.applied);
         }
     }
 

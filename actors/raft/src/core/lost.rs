@@ -36,7 +36,7 @@ impl Core {
             self.collecting.must_sync = true;
             self.after_persist.clear();
             self.status.set_reads_are_local(false);
-            self.status.lease_expiry.set(None);
+            self.status.set_lease_expiry(None);
         }
     }
 

@@ -76,10 +76,11 @@ use rusd_messages::mvcc::Apply;
 use rusd_messages::raft::{
     EnginePersisted, IsInSync, PeerEvent, Propose, ProposeChange, ReadIndex, TransferLeader,
 };
-use rusd_messages::{Index, MemberId, Overload, RaftStatus, Reply, RoleChanged, Term};
+use rusd_messages::{
+    Index, MemberId, MemberStatus, Overload, RaftStatus, Reply, RoleChanged, Term, Writer,
+};
 use rusd_proto::{EtcdError, RequestKind};
 use snapshot::Install;
-use std::sync::Arc;
 
 pub use config::{CoreConfig, StartError};
 pub use counts::Counts;
@@ -115,7 +116,9 @@ struct Transfer {
 pub struct Core {
     config: CoreConfig,
     gate: Gate,
-    pub(crate) status: Arc<RaftStatus>,
+    pub(crate) status: Writer<RaftStatus>,
+    /// What the other parts of this member publish.
+    pub(crate) cells: MemberStatus,
     now_ms: u64,
     next_tick_ms: u64,
     proposals: Proposals,
@@ -189,7 +192,7 @@ impl Core {
     pub fn new(
         config: CoreConfig,
         (tail, lineage): (LogTail, Lineage),
-        status: Arc<RaftStatus>,
+        cells: MemberStatus,
         now_ms: u64,
     ) -> Result<Self, StartError> {
         check_start(config.applied, &tail)?;
@@ -216,7 +219,8 @@ impl Core {
             kept_log: KeptLog::new(config.budget),
             config,
             gate,
-            status,
+            status: Writer::of(&cells.raft),
+            cells,
             now_ms: 0,
             next_tick_ms: 0,
             in_flight: None,
@@ -375,7 +379,7 @@ impl Core {
         match self.gate.step(message) {
             Ok(()) => self.disk.hear_commit(committed),
             // A process that has joined has all that its member acknowledged. The leader has then counted a copy.
-            Err(Refusal::Commit) if self.status.joined().is_none() => {
+            Err(Refusal::Commit) if self.cells.joined.get().is_none() => {
                 let last = self.gate.last();
                 self.lost_data(LostData::Entries { committed, last });
             }
@@ -446,7 +450,7 @@ impl Core {
         {
             return;
         }
-        self.status.writing.set(None);
+        self.status.set_writing(None);
         self.disk.write_ends(self.now_ms);
         if self.unstored_leader.in_flight.take().is_some() {
             self.report_synced();
@@ -506,7 +510,7 @@ impl Core {
             return;
         }
         let was_member = self.gate.membership().has_me();
-        let successors = self.status.succession.successors.get();
+        let successors = self.status.successors.get();
         self.gate
             .settle(index, barrier.change.filter(|_| !rejected), &successors);
         if was_member && !self.gate.membership().has_me() {
@@ -543,10 +547,10 @@ impl Core {
                 .min(least)
                 .0;
         }
-        if let Some(hold) = self.status.log_hold() {
+        if let Some(hold) = self.cells.log_hold.get() {
             index = index.min(self.kept_log.held(self.gate.last(), hold));
         }
-        if let Some(bytes) = self.status.retained_bytes_max() {
+        if let Some(bytes) = self.cells.disk.retained_bytes_max.get() {
             index = index.max(self.kept_log.within(self.gate.last(), bytes).min(needed));
         }
         // While files are missing, the engine can be ahead of the log.

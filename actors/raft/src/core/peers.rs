@@ -74,7 +74,7 @@ impl Core {
             leader: self.gate.standing().leader,
             admits_since_ms: self.status.elected.get().filter(|_| admits),
             leads_alone: self.status.reads_are_local(),
-            joined: self.status.joined(),
+            joined: self.cells.joined.get(),
             is_connected: self.gate.is_connected(seen.member),
             acknowledged_by_others: self.acknowledged_without(seen.member),
         };
@@ -86,8 +86,7 @@ impl Core {
                 tracing::warn!(
                     "giving up leadership: another process of this member answers at its peer URL"
                 );
-                self.gate
-                    .step_down(&self.status.succession.successors.get());
+                self.gate.step_down(&self.status.successors.get());
             }
             Some(Action::Stop(evidence)) => self.stop_for(evidence),
             None => {}
@@ -282,6 +281,6 @@ impl Core {
         self.gate.set_excluded(!counts);
         let mut decisions = self.vetting.decisions(self.now_ms);
         decisions.has_own_removal = self.was_removed || self.gate.membership().has_my_removal();
-        self.status.vetted.set(decisions);
+        self.status.set_vetted(decisions);
     }
 }

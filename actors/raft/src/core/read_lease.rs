@@ -151,6 +151,6 @@ impl Core {
         let may_hold = leads && !self.is_passive() && !membership.is_changing();
         let (term, voters) = (self.standing.term, &membership.conf().state.voters);
         let expiry_ms = may_hold.then(|| self.lease.expiry_ms(term, voters));
-        self.status.lease_expiry.set(expiry_ms.flatten());
+        self.status.set_lease_expiry(expiry_ms.flatten());
     }
 }

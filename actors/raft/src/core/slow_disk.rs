@@ -57,7 +57,7 @@ impl Core {
         let synced = self.applying.synced_through();
         let leader = &self.unstored_leader;
         let storable = leader.in_flight.or(leader.collecting).unwrap_or(synced);
-        self.status.synced.set(synced.min(storable));
+        self.status.set_synced(synced.min(storable));
         self.gate.applied(self.applied.min(synced));
     }
 
@@ -138,7 +138,7 @@ impl Core {
         let since_ms = self.disk.outpaced_ms.unwrap_or(now_ms);
         self.disk.outpaced_ms = keeps_up.then_some(since_ms);
         let is_outpaced = keeps_up && now_ms - since_ms >= limit_ms && self.disk_hangs();
-        self.status.succession.outpaced.set(is_outpaced);
+        self.status.set_outpaced(is_outpaced);
     }
 
     /// Publishes whether this member is overrun. Call it once per heartbeat.
@@ -151,7 +151,7 @@ impl Core {
         if has_applied {
             self.disk.awaited = (committed, self.now_ms);
         }
-        let (election_ms, overrun) = (self.config.election_ms, &self.status.vitals.overrun);
+        let (election_ms, overrun) = (self.config.election_ms, &self.status.overrun);
         let is_behind = if overrun.get() {
             !has_applied || lag_ms >= election_ms
         } else {
@@ -163,7 +163,7 @@ impl Core {
         let has_too_many = self.newest_ready.0 - self.persisted_through.0 > UNSYNCED_READIES_MAX;
         // One quick write does not end it, or a member that is catching up would flap.
         let is_overrun = (overrun.get() || self.is_disk_slow()) && (is_behind || has_too_many);
-        if !overrun.set(is_overrun) {
+        if !self.status.set_overrun(is_overrun) {
             return;
         }
         if is_overrun {

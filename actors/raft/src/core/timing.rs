@@ -13,7 +13,7 @@ impl Core {
     pub fn tick(&mut self, now_ms: u64) {
         self.now_ms = self.now_ms.max(now_ms);
         self.gate.advance(self.now_ms);
-        self.status.ticked.set(Some(now_ms));
+        self.status.set_ticked(Some(now_ms));
         let before_ms = self.now_ms.saturating_sub(self.config.request_timeout_ms());
         if before_ms > 0 {
             let (status, election_ms) = (&self.status, self.config.election_ms);
@@ -55,8 +55,7 @@ impl Core {
             self.gate.set_paused(is_full);
             self.check_outpaced();
             if self.gate.leads() && self.resigns_in == Some(self.gate.standing().term) {
-                self.gate
-                    .step_down(&self.status.succession.successors.get());
+                self.gate.step_down(&self.status.successors.get());
             }
             self.gate.tick();
         }

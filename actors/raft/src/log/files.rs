@@ -20,7 +20,7 @@ use super::segment::{self, SEGMENT_HEADER_BYTES};
 use super::verify::Segment;
 use raft_engine::env::{DefaultFileSystem, FileSystem, Handle, Permission, WriteExt};
 use rusd_held_files::when_present;
-use rusd_messages::{RaftStatus, fatal};
+use rusd_messages::{MemberStatus, fatal};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::File;
@@ -46,12 +46,12 @@ pub(crate) struct LogFiles {
 
 /// The running member that the log belongs to. Without one, a write that lacks space fails at once.
 #[derive(Clone, Default)]
-pub(super) struct Member(pub(super) Arc<OnceLock<Arc<RaftStatus>>>);
+pub(super) struct Member(pub(super) Arc<OnceLock<MemberStatus>>);
 
 impl Member {
     fn with_space<T>(&self, mut write: impl FnMut() -> Result<T>) -> Result<T> {
         match self.0.get() {
-            Some(status) => status.vitals.space.repeat(|| numbered(write())),
+            Some(status) => status.disk.space.repeat(|| numbered(write())),
             None => numbered(write()),
         }
     }

@@ -10,8 +10,7 @@ use super::writer::failed;
 use super::{LogError, LogWriter, REGION, RaftEntry};
 use flume::RecvTimeoutError;
 use raft_engine::internals::LogQueue;
-use rusd_messages::RaftStatus;
-use std::sync::Arc;
+use rusd_messages::MemberStatus;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -92,14 +91,11 @@ pub(super) struct Purger {
 
 impl Purger {
     /// `status` has the disk monitor's limits. Without it, no purge waits.
-    pub(super) fn start(
-        writer: LogWriter,
-        status: Option<Arc<RaftStatus>>,
-    ) -> std::io::Result<Self> {
+    pub(super) fn start(writer: LogWriter, status: Option<MemberStatus>) -> std::io::Result<Self> {
         let (wake, woken) = flume::bounded::<()>(1);
         let status = status.unwrap_or_default();
-        let has_room = |writer: &LogWriter, status: &RaftStatus| {
-            (status.purge_bytes_max()).is_none_or(|bytes| writer.entries_fit(bytes))
+        let has_room = |writer: &LogWriter, status: &MemberStatus| {
+            (status.disk.purge_bytes_max.get()).is_none_or(|bytes| writer.entries_fit(bytes))
         };
         let thread = std::thread::Builder::new()
             .name("log-purge".to_owned())
@@ -108,14 +104,15 @@ impl Purger {
                 for () in &woken {
                     while !wait.ends(
                         has_room(&writer, &status),
-                        status.retained_bytes_max().is_some(),
+                        status.disk.retained_bytes_max.get().is_some(),
                     ) {
                         if woken.recv_timeout(RETRY) == Err(RecvTimeoutError::Disconnected) {
                             return;
                         }
                     }
-                    if !status.vitals.lacks_files.get()
-                        && let Err(error) = writer.purge_for(status.retained_bytes_max().is_some())
+                    if !status.disk.lacks_files.get()
+                        && let Err(error) =
+                            writer.purge_for(status.disk.retained_bytes_max.get().is_some())
                     {
                         failed(&error);
                     }

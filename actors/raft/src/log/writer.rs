@@ -10,7 +10,7 @@ use crate::metrics;
 use raft::eraftpb::Entry;
 use raft_engine::{Command, LogBatch};
 use rusd_messages::lineage::Lineage;
-use rusd_messages::{Port, RaftStatus, fatal};
+use rusd_messages::{MemberStatus, Port, Writer, fatal};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -145,8 +145,8 @@ impl LogWriter {
     }
 
     /// Reports the durations of syncs to a running member, and lets writes wait for its disk monitor.
-    pub(crate) fn attach(&self, status: Arc<RaftStatus>) {
-        status.vitals.compresses_log.set(self.compresses);
+    pub(crate) fn attach(&self, status: MemberStatus) {
+        Writer::of(&status.log).set_compresses(self.compresses);
         self.member.0.get_or_init(|| status);
     }
 
@@ -215,7 +215,7 @@ impl LogWriter {
         if !synced.is_zero() {
             metrics::WAL_FSYNC_SECONDS.observe(synced.as_secs_f64());
             if let Some(status) = self.member.0.get() {
-                status.vitals.syncs.add(synced, bytes);
+                Writer::of(&status.log).add_sync(synced, bytes);
             }
         }
         Ok(())

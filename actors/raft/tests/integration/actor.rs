@@ -14,7 +14,7 @@ use rusd_messages::raft::{
 };
 use rusd_messages::{Clock, MemoryBudget, Stop, Tick};
 use rusd_messages::{
-    Index, MemberId, Pending, Port, Probe, RaftStatus, Reply, RequestId, Role, RoleChanged,
+    Index, MemberId, MemberStatus, Pending, Port, Probe, Reply, RequestId, Role, RoleChanged,
 };
 use rusd_proto::etcdserverpb::{InternalRaftRequest, PutRequest};
 use rusd_proto::{ApplyReply, ApplyResult, EtcdError, request};
@@ -31,7 +31,7 @@ struct Node {
     apply: Probe<Apply>,
     roles: Probe<RoleChanged>,
     role_changed: Port<RoleChanged>,
-    status: Arc<RaftStatus>,
+    status: MemberStatus,
     arbiter: Arbiter,
     applied: u64,
 }
@@ -47,7 +47,7 @@ impl Node {
         if log.identity().is_none() {
             log.bootstrap(bootstrap, Default::default()).unwrap();
         }
-        let status = Arc::new(RaftStatus::default());
+        let status = MemberStatus::default();
         let (writer, lineage) = (log.writer(), log.lineage().unwrap());
         let log = (log.into_tail(), lineage);
         let core = admitted_core(core_config(applied, 7), log, status.clone(), 0).unwrap();
@@ -111,7 +111,7 @@ impl Node {
                 self.take(apply);
             }
         }
-        assert!(self.status.reads_are_local());
+        assert!(self.status.raft.reads_are_local());
     }
 
     fn propose(&self, id: u64) -> Pending<ApplyResult> {
@@ -169,7 +169,7 @@ fn a_server_starts_writes_reads_and_stops() {
     with_system(|| {
         let mut node = Node::start(dir.path(), 0);
         node.wait_for_leadership();
-        assert_eq!(node.status.term().0, 2);
+        assert_eq!(node.status.raft.term().0, 2);
 
         let one = node.propose(1);
         node.apply();
@@ -219,7 +219,7 @@ fn a_server_starts_writes_reads_and_stops() {
         drop(tail);
         let mut node = Node::start(dir.path(), 502);
         node.wait_for_leadership();
-        assert_eq!(node.status.term().0, 3);
+        assert_eq!(node.status.raft.term().0, 3);
         node.stop();
     });
 }
@@ -293,7 +293,7 @@ fn deferred_credits_never_hold_up_entries_and_are_taken_before_the_next_input() 
         let _pending = node.propose(count + 1);
         node.apply();
         let until = std::time::Instant::now() + LONG;
-        while node.status.applied().0 <= last {
+        while node.status.raft.applied().0 <= last {
             assert!(std::time::Instant::now() < until, "the credits are lost");
             ask(&node);
         }
@@ -313,7 +313,7 @@ fn other_tasks_of_the_thread_run_between_writes_while_the_mailbox_is_never_empty
         node.arbiter.spawn_fn(move || {
             held.send(()).unwrap();
             released.recv().unwrap();
-            tokio::spawn(async move { report.send(status.committed().0).unwrap() });
+            tokio::spawn(async move { report.send(status.raft.committed().0).unwrap() });
         });
         is_held.recv().unwrap();
         let count = 8 * rusd_raft::limits::DRIVE_INPUTS_MAX as u64;

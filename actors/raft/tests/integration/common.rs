@@ -5,7 +5,7 @@ use raft::eraftpb::Entry;
 use raft::{GetEntriesContext, Storage};
 use rusd_messages::lineage::Lineage;
 use rusd_messages::participation::Ruling;
-use rusd_messages::{ClusterId, Index, MemberId, MemoryBudget, RaftStatus};
+use rusd_messages::{ClusterId, Index, MemberId, MemberStatus, MemoryBudget};
 use rusd_proto::Incarnation;
 use rusd_proto::etcdserverpb::Member;
 use rusd_raft::log::{Append, LogTail, Vote};
@@ -13,7 +13,6 @@ use rusd_raft::vetting::VettingConfig;
 use rusd_raft::{Bootstrap, Core, CoreConfig, Identity, Log, LogConfig, StartError};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 pub const MEMBER: MemberId = MemberId(0xa1);
 
@@ -49,7 +48,7 @@ pub fn core_config(applied: u64, incarnation: u64) -> CoreConfig {
 pub fn admitted_core(
     config: CoreConfig,
     log: (LogTail, Lineage),
-    status: Arc<RaftStatus>,
+    status: MemberStatus,
     now_ms: u64,
 ) -> Result<Core, StartError> {
     let mut core = Core::new(config, log, status, now_ms)?;

@@ -14,7 +14,7 @@ use rusd_messages::mvcc::{Apply, EntryKind};
 use rusd_messages::participation::Ruling;
 use rusd_messages::raft::{EnginePersisted, Propose, ReadIndex};
 use rusd_messages::{
-    Index, MemberId, MemoryBudget, MemoryLimit, Pending, RaftStatus, Reply, RequestId,
+    Index, MemberId, MemberStatus, MemoryBudget, MemoryLimit, Pending, Reply, RequestId, Writer,
 };
 use rusd_proto::conf_change::{Change, ConfChange};
 use rusd_proto::etcdserverpb::{InternalRaftRequest, Member, PutRequest};
@@ -29,7 +29,7 @@ const ME: u64 = 0xa1;
 /// A core, its disk and its state machine, in a cluster that is played by the test.
 struct Node {
     core: Core,
-    status: Arc<RaftStatus>,
+    status: MemberStatus,
     disk: SharedDisk,
     applies: bool,
     now_ms: u64,
@@ -52,7 +52,7 @@ impl Node {
     }
 
     fn start(disk: SharedDisk, config: CoreConfig) -> Self {
-        let status = Arc::new(RaftStatus::default());
+        let status = MemberStatus::default();
         let mut node = Self {
             core: admitted_core(config, disk.open(), status.clone(), 0).unwrap(),
             status,

@@ -17,7 +17,6 @@ use rusd_raft::Core;
 use rusd_raft::core::Effect;
 use rusd_raft::log::{Append, segment};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
 const ME: MemberId = MemberId(0xa1);
 
@@ -89,7 +88,7 @@ impl World {
     }
 
     fn start(disk: &SharedDisk, applied: u64) -> Core {
-        admitted_core(core_config(applied, 1), disk.open(), Arc::default(), 0).unwrap()
+        admitted_core(core_config(applied, 1), disk.open(), Default::default(), 0).unwrap()
     }
 
     fn take(&mut self, step: &Step) {

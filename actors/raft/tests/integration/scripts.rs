@@ -13,7 +13,7 @@ use rusd_messages::cells::capabilities::Capabilities;
 use rusd_messages::leadership::LeaderCommand;
 use rusd_messages::mvcc::{Apply, EntryKind};
 use rusd_messages::raft::{EnginePersisted, Propose, ReadIndex, TransferLeader};
-use rusd_messages::{Index, MemberId, Pending, RaftStatus, Reply, RequestId, Term};
+use rusd_messages::{Index, MemberId, MemberStatus, Pending, Reply, RequestId, Term, Writer};
 use rusd_proto::conf_change::{Change, ConfChange};
 use rusd_proto::etcdserverpb::{InternalRaftRequest, LeaseRevokeRequest, Member, PutRequest};
 use rusd_proto::{ApplyResult, EtcdError, request};
@@ -23,13 +23,12 @@ use rusd_raft::{Core, CoreConfig, Refusal, Refusals};
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::Write;
-use std::sync::Arc;
 
 #[derive(Default)]
 struct World {
     core: Option<Core>,
     disk: SharedDisk,
-    status: Arc<RaftStatus>,
+    status: MemberStatus,
     /// What the members table says at the next start.
     members: Vec<Member>,
     incarnation: u64,
@@ -90,7 +89,7 @@ impl World {
         self.incarnation += 1;
         self.in_flight = None;
         self.unapplied.clear();
-        self.status = Arc::new(RaftStatus::default());
+        self.status = MemberStatus::default();
         self.refusals = Refusals::default();
         let config = CoreConfig {
             pre_vote: !self.votes_at_once,
@@ -489,7 +488,7 @@ impl World {
                 }
             }
             "resign" => {
-                let term = self.status.term();
+                let term = self.status.raft.term();
                 self.core().command(LeaderCommand::Resign(term));
             }
             "successors" => {
@@ -498,7 +497,7 @@ impl World {
                     .command(LeaderCommand::Successors(ranked.collect()));
             }
             kind @ ("pause-log" | "resume-log") => {
-                self.status.vitals.appends_paused.set(kind == "pause-log");
+                Writer::of(&self.status.disk).set_appends_paused(kind == "pause-log");
             }
             "announces" => {
                 for name in std::iter::from_fn(|| args.next_pos()) {
@@ -516,8 +515,8 @@ impl World {
     fn show_lease(&self) -> String {
         let now_ms = self.now_ms + self.paused_ms;
         match (
-            self.status.lease_expiry.get(),
-            self.status.lease_index(|| now_ms),
+            self.status.raft.lease_expiry.get(),
+            self.status.raft.lease_index(|| now_ms),
         ) {
             (None, _) => format!("at {now_ms}: no lease\n"),
             (Some(ms), None) => format!("at {now_ms}: the lease expired at {ms}\n"),
@@ -528,18 +527,18 @@ impl World {
     }
 
     fn show_status(&mut self) -> String {
-        let reads = if self.status.reads_are_local() {
+        let reads = if self.status.raft.reads_are_local() {
             "local"
         } else {
             "not local"
         };
-        let leader = self.status.leader();
+        let leader = self.status.raft.leader();
         format!(
             "term {}, leader {}, committed {}, applied {}, reads are {reads}, {} entries in memory\n",
-            self.status.term(),
+            self.status.raft.term(),
             leader.map_or("none".to_owned(), |leader| leader.to_string()),
-            self.status.committed(),
-            self.status.applied(),
+            self.status.raft.committed(),
+            self.status.raft.applied(),
             self.core().in_memory()
         )
     }
@@ -573,12 +572,12 @@ impl Runner for World {
             }
             "status" => out = self.show_status(),
             "storable" => {
-                let covered = (0..).take_while(|it| self.status.synced.covers(Index(*it)));
+                let covered = (0..).take_while(|it| self.status.raft.synced.covers(Index(*it)));
                 writeln!(out, "through {}", covered.last().unwrap())?;
             }
-            "overrun" => writeln!(out, "{}", self.status.vitals.overrun.get())?,
+            "overrun" => writeln!(out, "{}", self.status.raft.overrun.get())?,
             "succession" => {
-                let it = &self.status.succession;
+                let it = &self.status.raft;
                 writeln!(
                     out,
                     "outpaced {}, left term 2 at {:?}",

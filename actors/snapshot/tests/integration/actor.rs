@@ -36,7 +36,7 @@ fn with_actor(test: impl FnOnce(World) + Send + 'static) {
     actix::System::new().block_on(async move {
         let arbiter = actix::Arbiter::new();
         let raft = Arc::new(RaftStatus::default());
-        raft.set_leadership(Term(1), Some(LEADER));
+        rusd_messages::Writer::of(&raft).set_leadership(Term(1), Some(LEADER));
         let (report, reports) = Port::probe(10);
         let (send, sends) = Port::probe(10);
         let (fetch, fetches) = Port::probe(10);

@@ -150,8 +150,9 @@ impl Runner {
         match args.name() {
             "raft" => {
                 let leader = args.text("leader").map(|id| MemberId(id.parse().unwrap()));
-                self.raft.set_leadership(Term(1), leader);
-                self.raft.set_committed(Index(args.option("committed")));
+                rusd_messages::Writer::of(&self.raft).set_leadership(Term(1), leader);
+                rusd_messages::Writer::of(&self.raft)
+                    .set_committed(Index(args.option("committed")));
             }
             "catch_up" => {
                 let (from, least) = (MemberId(args.number(0)), Index(args.number(1)));

@@ -16,7 +16,7 @@ impl Authorizer<'_> {
     ) -> Result<String, EtcdError> {
         // A member that lacks files must still be saved. A signed token needs no log, and names its auth revision.
         let is_signed = matches!(self.guard().credentials.tokens, Tokens::Signed(_));
-        match self.consensus().raft().vitals.lacks_files.get() {
+        match self.consensus().status().disk.lacks_files.get() {
             true if is_signed => {}
             true => return Err(crate::refusal()),
             false => self.consensus().linearize().await?,

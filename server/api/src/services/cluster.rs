@@ -12,7 +12,7 @@ use rusd_messages::cells::connections::Connections;
 use rusd_messages::leadership::{HandOver, LeaderMove};
 use rusd_messages::peers::LeaderQuestion;
 use rusd_messages::raft::{IsInSync, ProposeChange, TransferLeader};
-use rusd_messages::{MemberId, Port, Published, Reply};
+use rusd_messages::{MemberId, Port, Published, Reply, Writer};
 use rusd_proto::conf_change::{Change, ConfChange};
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::request::RequestIds;
@@ -223,7 +223,7 @@ impl Cluster<'_> {
     }
 
     fn is_full(self, peer: MemberId) -> bool {
-        self.consensus().raft().vitals.is_peer_short(peer) == Some(true)
+        self.consensus().status().peers.is_short(peer) == Some(true)
             || self.connections().health().is_paused(peer)
     }
 
@@ -268,24 +268,25 @@ impl Cluster<'_> {
 
     /// Transfers leadership for an operator. That overrides `--leader-priority` for a while.
     pub(crate) async fn move_leader(self, target: MemberId) -> Result<(), EtcdError> {
-        let raft = self.consensus().raft();
-        if self.is_full(target) && !raft.vitals.short_of_space.get() {
+        let status = self.consensus().status();
+        let last_move = Writer::of(&status.leader_move);
+        if self.is_full(target) && !status.disk.short_of_space.get() {
             return Err(EtcdError::BadLeaderTransferee);
         }
-        let (term, at_ms) = (raft.term(), self.consensus().clock().now_ms());
+        let (term, at_ms) = (status.raft.term(), self.consensus().clock().now_ms());
         let (before, moved) = (
-            raft.leader_move(),
+            last_move.get(),
             Some(LeaderMove {
                 target,
                 term,
                 at_ms,
             }),
         );
-        raft.set_leader_move(moved);
+        last_move.set(moved);
         tracing::info!(%target, cause = "requested", "transferring leadership on request");
         let transferred = self.transfer_leader(target).await;
-        if transferred.is_err() && raft.leader_move() == moved {
-            raft.set_leader_move(before);
+        if transferred.is_err() && last_move.get() == moved {
+            last_move.set(before);
         }
         transferred
     }

@@ -4,13 +4,12 @@
 use crate::{Answers, Api, Caller, Rpc, relaying};
 use futures_core::stream::BoxStream;
 use futures_util::{StreamExt, stream};
-use rusd_messages::RaftStatus;
+use rusd_messages::MemberStatus;
 use rusd_proto::EtcdError;
 use rusd_proto::health::health_check_response::ServingStatus;
 use rusd_proto::health::{
     HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse,
 };
-use std::sync::Arc;
 use tokio::sync::watch;
 
 /// The name that stands for all services.
@@ -59,7 +58,7 @@ impl Api {
             Ok(if request.service == ALL_SERVICES {
                 states(
                     self.context().serving.subscribe(),
-                    self.context().raft.clone(),
+                    self.context().status.clone(),
                 )
             } else {
                 // It may come to be, for all that the client knows.
@@ -71,22 +70,22 @@ impl Api {
     }
 
     fn health(&self) -> HealthCheckResponse {
-        serving(*self.context().serving.borrow(), &self.context().raft)
+        serving(*self.context().serving.borrow(), &self.context().status)
     }
 }
 
-fn states(mut changes: watch::Receiver<bool>, raft: Arc<RaftStatus>) -> States {
+fn states(mut changes: watch::Receiver<bool>, status: MemberStatus) -> States {
     changes.mark_changed();
-    stream::unfold((changes, raft), |(mut changes, raft)| async {
+    stream::unfold((changes, status), |(mut changes, status)| async {
         changes.changed().await.ok()?;
         let serves = *changes.borrow_and_update();
-        Some((Ok(serving(serves, &raft)), (changes, raft)))
+        Some((Ok(serving(serves, &status)), (changes, status)))
     })
     .boxed()
 }
 
-fn serving(serves: bool, raft: &RaftStatus) -> HealthCheckResponse {
-    state(match serves && relaying::cause(raft).is_none() {
+fn serving(serves: bool, status: &MemberStatus) -> HealthCheckResponse {
+    state(match serves && relaying::cause(status).is_none() {
         true => ServingStatus::Serving,
         false => ServingStatus::NotServing,
     })

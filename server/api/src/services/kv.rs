@@ -31,7 +31,7 @@ impl Api {
     ) -> Result<pb::RangeResponse, EtcdError> {
         let context = self.context();
         let answer = pin!(async {
-            if context.raft.is_learner() && !request.serializable {
+            if context.status.raft.is_learner() && !request.serializable {
                 return Err(EtcdError::LearnerUnsupported);
             }
             validate::range(&request)?;

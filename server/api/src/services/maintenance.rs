@@ -184,7 +184,7 @@ impl Maintenance<'_> {
             errors.push(EtcdError::NoLeader.to_string());
         }
         errors.extend(
-            relaying::cause(self.consensus().raft()).map(|cause| format!("{RELAYING}{cause}")),
+            relaying::cause(self.consensus().status()).map(|cause| format!("{RELAYING}{cause}")),
         );
         for alarm in &self.published().load().alarms {
             let kind = pb::AlarmType::try_from(alarm.alarm).unwrap_or(pb::AlarmType::None);

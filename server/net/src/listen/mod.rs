@@ -37,7 +37,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use keepalive::{KeepAlivePolicy, PolicedIo};
 use reserve::{Permit, Reserve, Slot};
-use rusd_messages::cells::vitals::Flag;
+use rusd_messages::cells::writer::Flag;
 use rusd_messages::{MemoryBudget, Seldom};
 use std::convert::Infallible;
 use std::fs::Permissions;

@@ -87,7 +87,7 @@ impl Agreement {
     /// Before this member serves. What cannot be found out soon does not keep it from that.
     pub async fn check(&self) -> Result<(), Disagrees> {
         let context = self.api.context();
-        let Some(leader) = context.raft.leader() else {
+        let Some(leader) = context.status.raft.leader() else {
             return Ok(());
         };
         let parts = [Part::ShortestLease, Part::Members, Part::Leases, Part::Auth];

@@ -92,7 +92,9 @@ impl Pair<'_> {
     /// Whether the other one shows a part at all.
     pub(super) fn shows(&self, part: Part) -> bool {
         match part {
-            Part::ShortestLease => self.context.raft.leader() == Some(MemberId(self.member.id)),
+            Part::ShortestLease => {
+                self.context.status.raft.leader() == Some(MemberId(self.member.id))
+            }
             Part::Auth => !self.member.is_learner,
             Part::Keys | Part::Members | Part::Leases => true,
         }

@@ -21,7 +21,7 @@ use rusd_messages::snapshot::{
     Step,
 };
 use rusd_messages::vetting::PeerInput;
-use rusd_messages::{Index, MemberId, Port, RaftStatus, Term};
+use rusd_messages::{Index, MemberId, MemberStatus, Port, Term, Writer};
 use rusd_proto::raftpb::SnapshotMetadata;
 use rusd_state::StateMachine;
 use rusd_state::members::write_incarnations;
@@ -54,7 +54,7 @@ pub struct Receiver {
     /// The directory of those.
     pub store: Arc<Path>,
     /// Who leads, and how far this member is.
-    pub raft: Arc<RaftStatus>,
+    pub status: MemberStatus,
     /// Once Raft has accepted a state, engine and state machine are switched.
     pub install: Port<InstallState<Rewrite, StateMachine>>,
     /// Then Raft resets its log.
@@ -207,7 +207,7 @@ impl Incoming {
     ) -> Result<Outcome, FetchError> {
         let (from, own) = (self.from, self.receiver.peers.shared().identity.member);
         let (message, told) = body.message().await?;
-        let (index, term) = (told.index, self.receiver.raft.term().0);
+        let (index, term) = (told.index, self.receiver.status.raft.term().0);
         if (message.from, message.to, message.term) != (from.0, own.0, term) || told.term > term {
             let (to, sent) = (message.to, message.term);
             let reason =
@@ -244,7 +244,7 @@ impl Incoming {
             Some(file) => self.open_file(file).await,
             None => {
                 present(self.pages.take())?
-                    .finish(room::beside(&self.receiver.raft))
+                    .finish(room::beside(&self.receiver.status))
                     .await
             }
         };
@@ -255,7 +255,7 @@ impl Incoming {
     async fn open_file(&mut self, file: FilePages) -> Result<StateMachine, FetchError> {
         let (staged, last) = file.finish().await?;
         let engine = self.staged.insert(staged).engine().clone();
-        let has_room = room::beside(&self.receiver.raft);
+        let has_room = room::beside(&self.receiver.status);
         blocking(move || open_imported_within(engine, &last, MvccOptions::default(), &has_room))
             .await
     }
@@ -266,7 +266,7 @@ impl Incoming {
         let published = &self.receiver.peers.shared().published;
         write_incarnations(&published.load().incarnations, &mut known);
         let engine = self.begin_staging().await?.engine().clone();
-        let has_room = room::beside(&self.receiver.raft);
+        let has_room = room::beside(&self.receiver.status);
         blocking(move || {
             engine.write(&known)?;
             let machine = image::stage(&file, engine, &origin, &has_room)?;
@@ -375,7 +375,7 @@ async fn counted(
         .is_err_and(|it| it.kind == FailureKind::NoSpace);
     SNAPSHOT_LACKS_SPACE.set(lacks_space.into());
     let now_ms = receiver.peers.shared().clock.now_ms();
-    (receiver.raft.vitals.snapshot_refused).set(lacks_space.then_some(now_ms));
+    Writer::of(&receiver.status.snapshot_refused).set(lacks_space.then_some(now_ms));
     if let Err(Failure { reason, .. }) = &result {
         let remedy = lacks_space.then_some("free space or enlarge the volume");
         warn!(%from, error = %reason, remedy, "failed to receive or install a snapshot; keeping the current data");

@@ -4,7 +4,7 @@
 //! which frees the old index. That start finds an installed snapshot, as it would after a crash at this point.
 
 use super::fetch::FetchError;
-use rusd_messages::RaftStatus;
+use rusd_messages::MemberStatus;
 use rusd_process::MemoryUse;
 use rusd_storage::mvcc::IndexBuild;
 
@@ -12,9 +12,9 @@ use rusd_storage::mvcc::IndexBuild;
 const SMALL_INDEX_BYTES: u64 = 8 << 20;
 
 /// For [`IndexRoom`](rusd_storage::mvcc::IndexRoom).
-pub(super) fn beside(raft: &RaftStatus) -> impl Fn(IndexBuild) -> bool + Send + use<> {
+pub(super) fn beside(status: &MemberStatus) -> impl Fn(IndexBuild) -> bool + Send + use<> {
     let restart_helps =
-        rusd_process::is_restartable() && raft.apply_load.index_bytes() >= SMALL_INDEX_BYTES;
+        rusd_process::is_restartable() && status.apply_load.index_bytes() >= SMALL_INDEX_BYTES;
     // The margin is for the leases themselves, and for the census if the index is given up.
     move |build: IndexBuild| {
         !restart_helps

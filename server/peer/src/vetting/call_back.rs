@@ -33,7 +33,7 @@ impl Vetted {
         }
         let mut found = self.find(caller, &urls).await;
         let is_ahead =
-            Position::of(headers).is_some_and(|it| it.applied > self.own.raft.applied().0);
+            Position::of(headers).is_some_and(|it| it.applied > self.own.status.raft.applied().0);
         if is_ahead && !matches!(found, Found::Caller | Found::Twin) {
             // This member may not have applied a change of the caller's URLs yet.
             let newer = handshake::peer_urls(headers);

@@ -39,7 +39,7 @@ async fn serve(
 ) -> Result<Response<Body>, EtcdError> {
     // For the login page. `/health` shows the same without a login.
     if request.uri().path() == "/ui/api/leader" {
-        let body = serde_json::json!({ "has_leader": context.raft.leader().is_some() });
+        let body = serde_json::json!({ "has_leader": context.status.raft.leader().is_some() });
         return Ok(super::json(StatusCode::OK, body.to_string()));
     }
     if rusd_console::needs_login(request.uri().path()) {

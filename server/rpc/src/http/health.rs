@@ -118,7 +118,7 @@ async fn unhealthy(context: &Context, query: &Query) -> Option<String> {
             return Some(format!("ALARM {name}"));
         }
     }
-    if !query.serializable && context.raft.leader().is_none() {
+    if !query.serializable && context.status.raft.leader().is_none() {
         return Some("RAFT NO LEADER".to_owned());
     }
     let read = if query.serializable {
@@ -163,7 +163,7 @@ impl Check {
             Self::DataCorruption if context.published.load().has_alarm(pb::AlarmType::Corrupt) => {
                 Err("alarm activated: CORRUPT".to_owned())
             }
-            Self::NonLearner if context.raft.is_learner() => {
+            Self::NonLearner if context.status.raft.is_learner() => {
                 Err("not supported for learner".to_owned())
             }
             Self::DataCorruption | Self::NonLearner => Ok(()),
@@ -331,8 +331,8 @@ pub async fn probe(context: Option<&Context>, probe: Probe, query: &Query) -> Re
 async fn peer_links(context: &Context) -> Result<(), String> {
     let mut awaited = Vec::new();
     for _ in 0..LINK_POLLS {
-        awaited = context.connections.health().awaited.get();
-        if awaited.is_empty() || context.raft.leader().is_none() {
+        awaited = context.status.peers.awaited.get();
+        if awaited.is_empty() || context.status.raft.leader().is_none() {
             return Ok(());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -353,7 +353,7 @@ async fn peer_links(context: &Context) -> Result<(), String> {
 
 /// Fails while this member cannot follow the cluster's log.
 fn follows_log(context: &Context) -> Result<(), &'static str> {
-    rusd_api::relaying::cause(&context.raft).map_or(Ok(()), Err)
+    rusd_api::relaying::cause(&context.status).map_or(Ok(()), Err)
 }
 
 /// As the call, and besides fails when a write would stand still, which the read may do without.
@@ -377,7 +377,7 @@ async fn cannot_read(context: &Context) -> String {
         if let Some(stall) = context.stalls.noticeable() {
             return stall.to_string();
         }
-        if context.raft.leader().is_none() {
+        if context.status.raft.leader().is_none() {
             return EtcdError::LeaderChanged.to_string();
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -405,14 +405,14 @@ mod tests {
         let context = world.api.context();
         let alive = (StatusCode::OK, "ok\n".to_owned());
         assert_eq!(asked(context, "/readyz").await, alive);
-        world.raft.writing.set(Some(0));
+        world.raft.set_writing(Some(0));
         let (status, report) = asked(context, "/readyz").await;
         assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
         let line = "[-]linearizable_read failed: a Raft log write has not completed for";
         assert!(report.contains(line), "{report}");
         assert!(report.contains("[+]serializable_read ok\n"), "{report}");
         assert_eq!(asked(context, "/livez").await, alive);
-        world.raft.writing.set(None);
+        world.raft.set_writing(None);
         assert_eq!(asked(context, "/readyz").await, alive);
     }
 
@@ -434,25 +434,24 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_member_that_cannot_serve_or_lacks_a_link_says_why_it_is_not_ready() {
         let world = World::new();
-        let (context, vitals) = (world.api.context(), &world.raft.vitals);
+        let context = world.api.context();
         let fails_with = async |words: &str| {
             let (status, report) = asked(context, "/readyz").await;
             assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
             assert!(report.contains(words), "{report}");
             assert_eq!(asked(context, "/livez").await.0, StatusCode::OK);
         };
-        for (flag, cause) in [
-            (&vitals.overrun, "slow_disk"),
-            (&vitals.appends_paused, "full_disk"),
-        ] {
-            flag.set(true);
-            fails_with(cause).await;
-            flag.set(false);
-        }
-        let awaited = &context.connections.health().awaited;
-        awaited.set(vec![rusd_messages::MemberId(0xab)]);
+        world.raft.set_overrun(true);
+        fails_with("slow_disk").await;
+        world.raft.set_overrun(false);
+        let disk = rusd_messages::Writer::of(&context.status.disk);
+        disk.set_appends_paused(true);
+        fails_with("full_disk").await;
+        disk.set_appends_paused(false);
+        let peers = rusd_messages::Writer::of(&context.status.peers);
+        peers.set_awaited(vec![rusd_messages::MemberId(0xab)]);
         fails_with("[-]peer_links failed: no link in both directions with ab").await;
-        awaited.set(Vec::new());
+        peers.set_awaited(Vec::new());
         assert_eq!(asked(context, "/readyz").await.0, StatusCode::OK);
     }
 
@@ -470,11 +469,8 @@ mod tests {
     async fn readiness_waits_for_links_only_on_request() {
         let world = World::new();
         let context = world.api.context();
-        context
-            .connections
-            .health()
-            .awaited
-            .set(vec![rusd_messages::MemberId(0xab)]);
+        rusd_messages::Writer::of(&context.status.peers)
+            .set_awaited(vec![rusd_messages::MemberId(0xab)]);
         for (for_links, status) in [(false, 200), (true, 503)] {
             let waiting = Waiting {
                 for_links,

@@ -77,7 +77,7 @@ fn use_register(host: &mut Host) {
 
 /// A member passes a question on to whom it takes for the leader. Some come to a member that does not lead by then.
 fn ask_leader(process: &Process, question: Read, host: &mut Host) {
-    if let Some(leader) = process.status.leader()
+    if let Some(leader) = process.status.raft.leader()
         && host.random.percent(60)
     {
         host.member = number(leader);

@@ -11,7 +11,7 @@ use rusd_messages::lineage::Lineage;
 use rusd_messages::mvcc::{CommittedEntry, EntryKind};
 use rusd_messages::raft::{EnginePersisted, OfferSnapshot, Propose, ReadIndex};
 use rusd_messages::{
-    Index, MemberId, MemoryBudget, Pending, Published, RaftStatus, Reply, RequestId, Term,
+    Index, MemberId, MemberStatus, MemoryBudget, Pending, Published, Reply, RequestId, Term,
 };
 use rusd_proto::etcdserverpb::InternalRaftRequest;
 use rusd_proto::membershippb::ClusterMemberAttrSetRequest;
@@ -107,7 +107,7 @@ pub(super) struct Process {
     member: MemberId,
     pub(super) incarnation: Incarnation,
     pub(super) raft: Core,
-    pub(super) status: Arc<RaftStatus>,
+    pub(super) status: MemberStatus,
     pub(super) participation: Participation,
     pub(super) links: Links,
     writing: Option<Append>,
@@ -119,7 +119,7 @@ pub(super) struct Process {
 
 impl Process {
     pub(super) fn start(host: usize, volume: &mut Volume, world: &mut World) -> Self {
-        let (member, status) = (id(host % world.size), Arc::<RaftStatus>::default());
+        let (member, status) = (id(host % world.size), MemberStatus::default());
         let vetting = vetting::next_start(&mut volume.incarnation, &mut world.random);
         let incarnation = vetting.incarnation;
         volume.lose_unstored();
@@ -150,7 +150,7 @@ impl Process {
         let (log, now_ms) = ((tail, lineage), world.now_ms);
         let raft = Core::new(config, log, status.clone(), now_ms).unwrap();
         // The log is then not kept for lagging members.
-        status.set_retained_bytes_max(Some(0));
+        rusd_messages::Writer::of(&status.disk).set_retained_bytes_max(Some(0));
         let config = ParticipationConfig {
             member,
             incarnation,
@@ -222,7 +222,7 @@ impl Process {
                     world.checks.leads(role.term, self.incarnation);
                 }
                 Effect::LostData(lost) => {
-                    let fork = self.status.fork();
+                    let fork = self.status.raft.fork();
                     world.trace(format_args!("{host} stops: {lost:?}, {fork:?}"));
                     // A loss lets the data be replaced, so the newest members may record only a fork.
                     let is_stale = host <= world.size / 2;
@@ -240,7 +240,7 @@ impl Process {
                 Effect::RoleChanged(_) | Effect::Transferred(_) | Effect::Stopped(_) => {}
             }
         }
-        let synced = &self.status.synced;
+        let synced = &self.status.raft.synced;
         volume
             .unstored
             .retain(|it| !synced.covers(Index(it.0.0 + 1)));
@@ -248,7 +248,7 @@ impl Process {
     }
 
     fn apply(&mut self, entry: &CommittedEntry, volume: &mut Volume, world: &mut World) {
-        if !self.status.synced.covers(entry.index) {
+        if !self.status.raft.synced.covers(entry.index) {
             world.tally.count("entries applied early");
             let state = &volume.state;
             volume
@@ -321,7 +321,9 @@ impl Process {
     }
 
     fn supervise(&mut self, state: &State, world: &World) {
-        if self.status.vetted.read(|it| it.was_admitted) && !world.has(Bug::StartOfCopyProvesLoss) {
+        if self.status.raft.vetted.read(|it| it.was_admitted)
+            && !world.has(Bug::StartOfCopyProvesLoss)
+        {
             self.participation.expect_foreign_starts();
         }
         self.participation.tick(world.now_ms);
@@ -337,8 +339,8 @@ impl Process {
     fn serve(&mut self, state: &State, world: &mut World) {
         let is_published =
             state.published.incarnations.get(&self.member) == Some(&self.incarnation);
-        let has_joined = is_published || self.status.joined().is_some();
-        if self.status.leader().is_some() && world.random.percent(10) {
+        let has_joined = is_published || self.status.joined.get().is_some();
+        if self.status.raft.leader().is_some() && world.random.percent(10) {
             let mut request = InternalRaftRequest::default();
             if has_joined {
                 request.put = Some(Default::default());
@@ -368,7 +370,7 @@ impl Process {
                 self.host
             );
             if is_published && index <= state.applied() {
-                self.status.set_joined(state.applied());
+                rusd_messages::Writer::of(&self.status.joined).set_once(state.applied());
                 self.served_ms = read.began_ms;
             }
         }

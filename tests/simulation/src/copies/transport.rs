@@ -34,6 +34,7 @@ impl Process {
             if world.has(Bug::SenderNotNamed) {
                 sender = self
                     .status
+                    .raft
                     .vetted
                     .read(|it| *it.exclusive.get(&member).unwrap_or(&sender));
             }
@@ -192,7 +193,7 @@ impl Cluster {
             id(member),
             self.describe(other),
             contact,
-            self.process(host).status.applied(),
+            self.process(host).status.raft.applied(),
             self.state(host).published.clone(),
             true,
         );
@@ -200,6 +201,7 @@ impl Cluster {
         let judgement = process.raft.judge(&seen);
         let is_forked = process
             .status
+            .raft
             .vetted
             .read(|it| it.forked.contains_key(&seen.member));
         if judgement != Judgement::CallBack

@@ -20,7 +20,7 @@ use rusd_messages::mvcc::{CommittedEntry, EntryKind};
 use rusd_messages::participation::Ruling;
 use rusd_messages::raft::{Propose, ReadIndex, TransferLeader};
 use rusd_messages::{
-    Index, LeaseId, LiveLeases, MemberId, MemoryBudget, Pending, RaftStatus, Reply, RequestId,
+    Index, LeaseId, LiveLeases, MemberId, MemberStatus, MemoryBudget, Pending, Reply, RequestId,
     Role, RoleChanged, Term,
 };
 use rusd_proto::etcdserverpb::{InternalRaftRequest, LeaseGrantRequest};
@@ -63,7 +63,7 @@ pub(super) struct Member {
     at: usize,
     incarnation: Incarnation,
     clock: LocalClock,
-    status: Arc<RaftStatus>,
+    status: MemberStatus,
     raft: Core,
     log: LogDisk,
     health: Monitor,
@@ -79,10 +79,7 @@ pub(super) struct Member {
 
 impl Member {
     pub(super) fn start(at: usize, world: &mut World) -> Self {
-        let (log, status) = (
-            LogDisk::founded(world.plan.size()),
-            Arc::<RaftStatus>::default(),
-        );
+        let (log, status) = (LogDisk::founded(world.plan.size()), MemberStatus::default());
         let vetting = vetting::next_start(&mut Incarnation::default(), &mut world.random);
         let config = CoreConfig {
             member: id(at),
@@ -149,10 +146,8 @@ impl Member {
             Input::Tick => self.tick(now_ms, world),
             Input::Client => self.serve(world),
             Input::Synced(append, took_us) => {
-                self.status
-                    .vitals
-                    .syncs
-                    .add(Duration::from_micros(took_us), 0);
+                rusd_messages::Writer::of(&self.status.log)
+                    .add_sync(Duration::from_micros(took_us), 0);
                 let ready = append.ready;
                 self.log.write(append);
                 self.raft.persisted(ready);
@@ -176,7 +171,7 @@ impl Member {
             Input::Times(times) => self.leases.adopt_times(times, now_ms),
             Input::MoveLeader(target) => self.transfer(target),
             Input::Shutdown => {
-                self.status.set_stopping();
+                rusd_messages::Writer::of(&self.status.stopping).set(true);
                 self.monitor(now_ms, true, world);
             }
             Input::Gone(peer) => {
@@ -212,7 +207,7 @@ impl Member {
                 Input::Notice(Notice { peer, ..notice }),
             );
         }
-        if now_ms >= self.health_due_ms || self.status.succession.outpaced.get() {
+        if now_ms >= self.health_due_ms || self.status.raft.outpaced.get() {
             self.monitor(now_ms, false, world);
         }
     }
@@ -265,7 +260,7 @@ impl Member {
     }
 
     fn give_up(&mut self, target: Option<MemberId>, cause: &'static str, world: &mut World) {
-        let (term, to) = (self.status.term(), target.map(number));
+        let (term, to) = (self.status.raft.term(), target.map(number));
         println!(
             "{} us: {} moves to {to:?} for {cause}",
             world.clock.now_us(),
@@ -333,7 +328,7 @@ impl Member {
         {
             world
                 .promises
-                .lasts(lease, ttl_s, asked_us, self.status.applied().0);
+                .lasts(lease, ttl_s, asked_us, self.status.raft.applied().0);
         }
     }
 
@@ -400,7 +395,7 @@ impl Member {
         }
         let is_first = entry.index > world.applied;
         world.applied = world.applied.max(entry.index);
-        self.leases.note_commit(self.status.committed());
+        self.leases.note_commit(self.status.raft.committed());
         let exists = |id| self.live.get(LeaseId(id)).is_some();
         if let Some(grant) = request.lease_grant.filter(|it| !exists(it.id)) {
             let (id, ttl_s) = (LeaseId(grant.id), grant.ttl);
@@ -432,7 +427,7 @@ impl Member {
     }
 
     fn change_role(&mut self, role: RoleChanged, now_ms: u64, world: &mut World) {
-        let handed_over = |term| self.status.succession.handed_over(term);
+        let handed_over = |term| self.status.raft.handed_over(term);
         let times = self.leases.pass_times(&role, handed_over, now_ms);
         if let Some(mut times) = times.filter(|_| !world.has(Bug::LeaseTimesDropped)) {
             if world.has(Bug::LeaseTimesTakenEarly) {

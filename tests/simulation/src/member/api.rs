@@ -93,7 +93,7 @@ impl Process {
         let call = Call {
             caller,
             asked_us: host.now_us(),
-            term: self.status.term(),
+            term: self.status.raft.term(),
         };
         let stage = match what {
             Ask::Hash => return host.checks.hashed(self.views.hash_kv(At::Newest).unwrap()),
@@ -101,7 +101,7 @@ impl Process {
                 return self.range(&request, caller, host);
             }
             Ask::Read(Read::Joined) => self.confirm(Read::Joined, host),
-            _ if self.status.is_learner() => return,
+            _ if self.status.raft.is_learner() => return,
             Ask::MoveLeader(target) => {
                 return host.send(Party::Api, Party::Raft, Message::MoveLeader(target));
             }
@@ -158,8 +158,8 @@ impl Process {
     }
 
     fn reads_alone(&self, host: &Host) -> bool {
-        let leads = self.status.leader() == Some(self.identity.member);
-        self.status.reads_are_local() || leads && host.has(Planted::ReadWithoutReadIndex)
+        let leads = self.status.raft.leader() == Some(self.identity.member);
+        self.status.raft.reads_are_local() || leads && host.has(Planted::ReadWithoutReadIndex)
     }
 
     /// Takes in the answers that have come, and gives up where none came in time.
@@ -253,13 +253,12 @@ impl Process {
     /// Answers from the newest view, or asks the lease timer.
     fn read(&mut self, read: &Read, call: Call, host: &mut Host) -> Option<Stage> {
         let at_ms = self.clock.shows_ms(call.asked_us);
-        let leads =
-            self.status.leader() == Some(self.identity.member) && self.status.term() == call.term;
+        let leads = self.status.raft.leader() == Some(self.identity.member)
+            && self.status.raft.term() == call.term;
         match *read {
             Read::Range(ref request) => self.range(request, call.caller, host),
-            Read::Joined => self
-                .status
-                .set_joined(Index(self.mvcc.shown.applied_index())),
+            Read::Joined => rusd_messages::Writer::of(&self.status.joined)
+                .set_once(Index(self.mvcc.shown.applied_index())),
             Read::Login(password) => {
                 return Some(Stage::LoggingIn(password, auth::log_in(password, host)));
             }

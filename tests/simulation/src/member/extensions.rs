@@ -61,7 +61,7 @@ pub(super) fn is_unsynced(entry: &CommittedEntry, disks: &Disks) -> bool {
 impl Process {
     /// Whether the engine writer waits for the sync of an entry.
     pub(super) fn awaits_log(&self, awaited: Option<Index>, host: &Host) -> bool {
-        awaited.is_some_and(|it| !self.status.synced.covers(it))
+        awaited.is_some_and(|it| !self.status.raft.synced.covers(it))
             && !host.has(Planted::StoredAheadOfLog)
     }
 }

@@ -62,10 +62,7 @@ impl Process {
 
     fn vitals(&self) -> (bool, bool) {
         let status = &self.status;
-        (
-            status.vitals.appends_paused.get(),
-            status.succession.outpaced.get(),
-        )
+        (status.disk.appends_paused.get(), status.raft.outpaced.get())
     }
 
     /// These flags wake the server's actor when they change. Here it finds the change with its next message.

@@ -43,7 +43,7 @@ use peers::{Identity, Peers};
 use raft::Raft;
 use rusd_messages::raft::Propose;
 use rusd_messages::watch::WatchDemand;
-use rusd_messages::{Fatal, LiveLeases, Pending, RaftStatus, Reply, RequestId, Term};
+use rusd_messages::{Fatal, LiveLeases, MemberStatus, Pending, Reply, RequestId, Term};
 use rusd_proto::ApplyResult;
 use rusd_proto::etcdserverpb::InternalRaftRequest;
 use rusd_proto::request::{self, RequestIds};
@@ -72,7 +72,7 @@ fn is_early(message: &Message, next_tick_ms: Option<u64>) -> bool {
 pub struct Process {
     pub identity: Identity,
     clock: LocalClock,
-    pub status: Arc<RaftStatus>,
+    pub status: MemberStatus,
     ids: RequestIds,
     pub live_leases: Arc<LiveLeases>,
     demand: Arc<WatchDemand>,
@@ -113,7 +113,8 @@ impl Process {
             incarnation: disks.incarnation,
             capabilities: extensions::draw_capabilities(host),
         };
-        let (live_leases, demand, status) = (Arc::default(), Arc::default(), Arc::default());
+        let (live_leases, demand, status) =
+            (Arc::default(), Arc::default(), MemberStatus::default());
         let views = machine.views();
         let tokens = Arc::default();
         host.checks.hashed(views.hash_kv(At::Newest).unwrap());
@@ -137,7 +138,7 @@ impl Process {
             hub: WatchHub::start(host),
             lease: Lease::start(&live_leases, host),
             compactor: Compactor::start(host),
-            snapshots: Snapshots::start(&status),
+            snapshots: Snapshots::start(&status.raft),
             members: Members::start(identity),
             monitoring: health::Monitoring::start(disks.id),
             peers: Peers::default(),
@@ -257,7 +258,12 @@ impl Process {
     pub fn shows_a_stall(&self, host: &Host) -> bool {
         let now_ms = self.now_ms(host);
         let status = &self.status;
-        let since = [&status.writing, &status.ticked, &status.applying].map(|since| since.get());
+        let since = [
+            &status.raft.writing,
+            &status.raft.ticked,
+            &status.raft.applying,
+        ]
+        .map(|since| since.get());
         let mut since = since.into_iter().chain([self.machine_ticked_ms]).flatten();
         since.any(|since_ms| now_ms >= since_ms + SHOWS_AFTER_MS)
     }

@@ -48,13 +48,13 @@ impl Process {
         match message {
             Message::Tick(now_ms) => core.tick(*now_ms),
             Message::Members(published) => {
-                if self.status.vetted.read(|it| it.was_admitted) {
+                if self.status.raft.vetted.read(|it| it.was_admitted) {
                     core.expect_foreign_starts();
                 }
                 core.changed(published.clone());
             }
             Message::Verdict(verdict) => {
-                core.logged_removal(self.status.vetted.read(|it| it.has_own_removal));
+                core.logged_removal(self.status.raft.vetted.read(|it| it.has_own_removal));
                 core.heard(*verdict);
             }
             _ => {}

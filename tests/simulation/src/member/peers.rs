@@ -215,7 +215,7 @@ impl Process {
                 message.set_entries(self.peers.newest_round.clone().into());
             }
             (Some(Planted::StaleMessageWithNewTerm), _) if message.term > 0 => {
-                message.term = message.term.max(self.status.term().0);
+                message.term = message.term.max(self.status.raft.term().0);
             }
             _ => {}
         }

@@ -9,14 +9,13 @@ use crate::network::{Party, row};
 use crate::planted::Planted;
 use rusd_messages::leadership::LeaderCommand;
 use rusd_messages::raft::TransferLeader;
-use rusd_messages::{MemoryBudget, RaftStatus, Reply, fatal};
+use rusd_messages::{MemberStatus, MemoryBudget, Reply, fatal};
 use rusd_proto::etcdserverpb::Member;
 use rusd_raft::core::{Counts, Effect};
 use rusd_raft::log::Append;
 use rusd_raft::vetting::VettingConfig;
 use rusd_raft::{Core, CoreConfig};
 use rusd_state::StateMachine;
-use std::sync::Arc;
 use std::time::Duration;
 
 pub struct Raft {
@@ -36,7 +35,7 @@ impl Raft {
     pub fn start(
         disks: &mut Disks,
         machine: &StateMachine,
-        status: &Arc<RaftStatus>,
+        status: &MemberStatus,
         vetting: VettingConfig,
         host: &mut Host,
     ) -> Self {
@@ -233,7 +232,7 @@ impl Process {
         let (ready, must_sync) = (append.ready, append.must_sync);
         host.checks.consensus.written(disks.id, &append.entries);
         let took = Duration::from_micros(host.now_us() - self.raft.write_began_us);
-        self.status.vitals.syncs.add(took, append.entry_bytes);
+        rusd_messages::Writer::of(&self.status.log).add_sync(took, append.entry_bytes);
         disks.log.write(append);
         if host.has(Planted::TruncatedWhatFollowersNeed) {
             disks.log.hide_before(disks.engine.durable_applied());

@@ -47,7 +47,7 @@ impl Process {
                 bugs.transfer = Some((Term(message.term), now_ms))
             }
             MessageType::MsgHeartbeatResponse
-                if !is_own && message.term == self.status.term().0 =>
+                if !is_own && message.term == self.status.raft.term().0 =>
             {
                 bugs.acknowledged_ms = bugs.acknowledged_ms.max(message.index);
             }
@@ -61,7 +61,7 @@ impl Process {
             true => 0,
             false => self.now_ms(host),
         };
-        let index = self.status.lease_index(now_ms);
+        let index = self.status.raft.lease_index(now_ms);
         index.or_else(|| self.lease_despite_transfer(host))
     }
 
@@ -74,8 +74,9 @@ impl Process {
         let (term, sent_ms) = self.read_lease.transfer?;
         let expiry_ms = self.read_lease.acknowledged_ms + PROMISE_MS_MAX * READ_LEASE_PERCENT / 100;
         let holds = (sent_ms + pause_ms..expiry_ms).contains(&self.now_ms(host))
-            && (self.status.term(), self.status.leader()) == (term, Some(self.identity.member))
+            && (self.status.raft.term(), self.status.raft.leader())
+                == (term, Some(self.identity.member))
             && host.checks.roster().voters().len() == 3;
-        holds.then(|| self.status.committed())
+        holds.then(|| self.status.raft.committed())
     }
 }

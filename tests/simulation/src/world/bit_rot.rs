@@ -13,7 +13,7 @@ const ROTTEN: &[u8] = b"the value as it was wrItten";
 impl World {
     /// Corrupts a member of a cluster that is at rest. Nothing happens if an alarm refuses the write.
     pub(super) fn corrupt_a_member(&mut self) {
-        self.turn_to_any(|process| !process.status.is_learner());
+        self.turn_to_any(|process| !process.status.raft.is_learner());
         let put = PutRequest {
             key: "a".into(),
             value: WRITTEN.into(),

@@ -255,7 +255,7 @@ impl World {
                 None => "does not run",
                 Some(process) if process.supervision.is_removed => continue,
                 Some(_) if checks.roster().has_removed(disks.id) => "was removed, and goes on",
-                Some(process) if process.status.leader().is_none() => "has no leader",
+                Some(process) if process.status.raft.leader().is_none() => "has no leader",
                 Some(process) if process.mvcc.shown.applied_index() < checks.last() => "is behind",
                 Some(process) if !process.serves => "does not serve",
                 Some(process) if process.counts_leases() => "has leases that do not end",

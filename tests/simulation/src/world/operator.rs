@@ -135,9 +135,8 @@ impl World {
         }
         // The Cluster service forwards a promotion to the leader.
         let asked = match change {
-            Change::Promote if self.host.settings.strict_reconfig_check => {
-                self.turn_to_any(|it| it.serves && it.status.leader() == Some(it.identity.member))
-            }
+            Change::Promote if self.host.settings.strict_reconfig_check => self
+                .turn_to_any(|it| it.serves && it.status.raft.leader() == Some(it.identity.member)),
             _ => self.turn_to_any(|process| process.serves),
         };
         if asked.is_some() {

@@ -17,7 +17,7 @@ impl World {
         contact: Contact,
     ) -> Option<Judgement> {
         let (own, peer) = (self.process(member)?, other.identity.member);
-        let (applied, state) = (own.status.applied(), own.peers.published.clone());
+        let (applied, state) = (own.status.raft.applied(), own.peers.published.clone());
         let seen = Sighting::new(peer, other.process, contact, applied, state, own.serves);
         let (reply, mut pending) = Reply::channel();
         let (from, to) = (Party::Peers, Party::Raft);

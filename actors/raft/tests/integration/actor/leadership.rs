@@ -67,7 +67,7 @@ impl Node {
         let mut now_ms = 0;
         self.await_leader(Some(MEMBER), || {
             // Time passes only between writes, which would otherwise look like a disk that hangs.
-            if self.status.term() == Term(1) && self.status.writing.get().is_none() {
+            if self.status.raft.term() == Term(1) && self.status.raft.writing.get().is_none() {
                 now_ms += 100;
                 self.tick(now_ms);
                 // Waits for Raft, so that ticks do not pile up.
@@ -78,7 +78,7 @@ impl Node {
                     .unwrap();
                 let _not_leader = handled.wait().unwrap();
             }
-            match self.status.term() {
+            match self.status.raft.term() {
                 Term(2) => self.hear(MessageType::MsgVoteResp, 2),
                 _ => self.hear(MessageType::MsgPreVoteResp, 2),
             }
@@ -114,7 +114,7 @@ fn a_leader_resigns_by_a_message() {
         }
         node.tick(now_ms + 100);
         node.await_leader(None, || {});
-        assert_eq!(node.status.succession.successors.get(), [PEER]);
+        assert_eq!(node.status.raft.successors.get(), [PEER]);
     });
 }
 

@@ -5,7 +5,7 @@ use super::metrics::METRICS;
 use super::rations::Rations;
 use super::{Bounds, Sample, Scheduler, Ticket};
 use crate::ClientKey;
-use rusd_messages::{Index, MemoryBudget, Overload, RaftStatus};
+use rusd_messages::{Index, MemberStatus, MemoryBudget, Overload};
 use rusd_net::listen::memory::had_large_message;
 use rusd_process::Pressure;
 use rusd_proto::EtcdError;
@@ -31,7 +31,7 @@ struct State {
 #[derive(Debug)]
 pub(crate) struct Gate {
     state: Mutex<State>,
-    raft: Arc<RaftStatus>,
+    status: MemberStatus,
     applied: watch::Receiver<Index>,
     rations: Rations,
     started: Instant,
@@ -41,7 +41,7 @@ pub(crate) struct Gate {
 
 impl Gate {
     pub(crate) fn new(
-        raft: Arc<RaftStatus>,
+        status: MemberStatus,
         applied: watch::Receiver<Index>,
         memory: &MemoryBudget,
     ) -> Arc<Self> {
@@ -55,7 +55,7 @@ impl Gate {
                 scheduler,
                 is_ticking: false,
             }),
-            raft,
+            status,
             applied,
             rations: Rations::new(memory),
             started: Instant::now(),
@@ -136,7 +136,7 @@ impl Gate {
     fn review_memory(&self) -> Pressure {
         let pressure = self.rations.refresh();
         if pressure > Pressure::None {
-            let index_bytes = self.raft.apply_load.index_bytes();
+            let index_bytes = self.status.apply_load.index_bytes();
             self.rations.attribute(index_bytes, had_large_message());
         }
         pressure
@@ -189,12 +189,12 @@ impl Gate {
     /// Whether more committed entries than these are unapplied. Raft's own figure is cheaper to read, but is stale
     /// while a sole voter syncs.
     pub(super) fn has_unapplied_over(&self, entries: u64) -> bool {
-        let needed = self.raft.committed().0.saturating_sub(entries);
-        self.raft.applied().0 < needed && self.applied.borrow().0 < needed
+        let needed = self.status.raft.committed().0.saturating_sub(entries);
+        self.status.raft.applied().0 < needed && self.applied.borrow().0 < needed
     }
 
     fn is_held(&self, tolerated: Pressure) -> bool {
-        self.raft.apply_load.is_engine_behind() || self.rations.is_above(tolerated)
+        self.status.apply_load.is_engine_behind() || self.rations.is_above(tolerated)
     }
 
     fn now_us(&self) -> u64 {
@@ -273,7 +273,7 @@ impl Pass<'_> {
     pub(super) fn finish(mut self, shows_latency: bool) {
         let gate = self.gate;
         let sample = self.proposed_us.filter(|_| shows_latency).map(|since_us| {
-            let (now_us, load) = (gate.now_us(), &gate.raft.apply_load);
+            let (now_us, load) = (gate.now_us(), &gate.status.apply_load);
             Sample {
                 now_us,
                 latency_us: now_us.saturating_sub(since_us),
@@ -302,6 +302,7 @@ mod tests {
     use crate::{ClientId, ConnectionId};
     use futures_util::FutureExt;
     use rusd_messages::MemoryLimit;
+    use rusd_messages::Writer;
 
     const KEY: ClientKey = ClientKey {
         client: ClientId(1),
@@ -316,7 +317,7 @@ mod tests {
 
     fn gate(memory: MemoryLimit) -> Arc<Gate> {
         Gate::new(
-            Arc::default(),
+            MemberStatus::default(),
             watch::channel(Index(0)).1,
             &MemoryBudget::of(memory),
         )
@@ -339,11 +340,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn held_writes_resume_when_the_engine_has_caught_up_and_then_the_timer_stops() {
         let gate = gate(MemoryLimit::NONE);
-        gate.raft.apply_load.set_engine_behind(true);
+        Writer::of(&gate.status.apply_load).set_engine_behind(true);
         assert!(gate.try_enter(LARGE).is_none());
         let mut held = Box::pin(gate.enter(KEY, LARGE, 1));
         assert!(tokio::time::timeout(4 * TICK, &mut held).await.is_err());
-        gate.raft.apply_load.set_engine_behind(false);
+        Writer::of(&gate.status.apply_load).set_engine_behind(false);
         let resumed = tokio::time::timeout(2 * TICK, held).await;
         resumed.unwrap().unwrap().finish(true);
         let stopped = tokio::time::timeout(4 * TICK, std::future::pending::<()>()).await;
@@ -375,8 +376,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn writes_keep_waiting_while_raft_might_refuse_them_for_its_backlog() {
         let ((applied, receiver), last) = (watch::channel(Index(0)), Index(UNAPPLIED_MAX + 1));
-        let gate = Gate::new(Arc::default(), receiver, &MemoryBudget::AMPLE);
-        gate.raft.set_committed(last);
+        let gate = Gate::new(MemberStatus::default(), receiver, &MemoryBudget::AMPLE);
+        Writer::of(&gate.status.raft).set_committed(last);
         assert!(gate.try_enter(Weight::LEASE_GRANT).is_none());
         let mut held = Box::pin(gate.enter(KEY, Weight::LEASE_GRANT, 1));
         assert!(timeout(4 * TICK, &mut held).await.is_err());

@@ -156,10 +156,10 @@ impl Api {
     }
 
     async fn problem(&self) -> Option<String> {
-        if self.context.raft.leader().is_none() {
+        if self.context.status.raft.leader().is_none() {
             return Some("it has no leader".into());
         }
-        if self.context.raft.is_learner() {
+        if self.context.status.raft.is_learner() {
             return None;
         }
         match tokio::time::timeout(READ_TIMEOUT, self.context.linearize()).await {

@@ -4,7 +4,7 @@
 use super::*;
 use crate::testing::{World, caller};
 use rusd_messages::watch::{Content, OpenStream, Response};
-use rusd_messages::{Index, MemberId, Published, Term};
+use rusd_messages::{Index, MemberId, Published, Term, Writer};
 use rusd_proto::Incarnation;
 use rusd_proto::v3electionpb::CampaignRequest;
 use rusd_proto::v3lockpb::LockRequest;
@@ -63,9 +63,9 @@ impl Member {
     }
 
     fn set_full(&self, is_full: bool) {
-        let raft = &self.api.context().raft;
-        raft.set_reads_are_local(!is_full);
-        raft.vitals.appends_paused.set(is_full);
+        let status = &self.api.context().status;
+        Writer::of(&status.raft).set_reads_are_local(!is_full);
+        Writer::of(&status.disk).set_appends_paused(is_full);
     }
 
     fn set_peer(&self, mark: Option<u64>) {
@@ -269,7 +269,7 @@ async fn a_shutdown_waits_until_the_keys_of_waiters_are_deleted() {
 async fn a_waiter_wins_after_one_round_trip() {
     contest(async |member| {
         let waiter = member.enter(2).await;
-        member.api.context().raft.set_reads_are_local(false);
+        Writer::of(&member.api.context().status.raft).set_reads_are_local(false);
         member.passes_to(waiter).await;
         assert_eq!(member.confirmations.get(), 1);
     })

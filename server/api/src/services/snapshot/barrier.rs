@@ -36,7 +36,7 @@ impl Api {
         let context = &self.context;
         let reason = if caller.accepts_stale_snapshot {
             "the client has asked for a serializable snapshot"
-        } else if context.raft.vitals.lacks_files.get() && !context.raft.reads_are_local() {
+        } else if context.status.disk.lacks_files.get() && !context.status.raft.reads_are_local() {
             // A restart would lose what may be the last copy. The relay has found no peer with a newer state.
             "files of this member are missing"
         } else if self.linearize_unless_quorum_is_lost().await? {
@@ -82,8 +82,8 @@ impl Api {
             let census = Census {
                 member: context.member,
                 is_voter: !own.is_empty(),
-                is_paused: context.raft.vitals.appends_paused.get(),
-                leader: context.raft.leader(),
+                is_paused: context.status.disk.appends_paused.get(),
+                leader: context.status.raft.leader(),
                 others: found.clone().into_iter().collect(),
                 is_complete: failure.is_some() && probes.is_empty(),
             };

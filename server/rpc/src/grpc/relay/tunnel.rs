@@ -65,7 +65,7 @@ impl Tunnel {
         let slot = slot
             .map_err(|_| io::Error::other("this member is at its limit of client connections"))?;
         let context = relay.api.context();
-        let leader = context.raft.leader();
+        let leader = context.status.raft.leader();
         let (io, carriage) = relay
             .dialer
             .dial(member, client, relay.floor(), purpose)
@@ -100,7 +100,7 @@ impl Tunnel {
 
     /// An election is the first sign of a frozen or partitioned leader.
     pub(super) fn has_leader_changed(&self) -> bool {
-        let leader = self.relay.api.context().raft.leader();
+        let leader = self.relay.api.context().status.raft.leader();
         leader.is_some() && leader != self.leader
     }
 
