@@ -1,4 +1,4 @@
-//! Bounds come from `MemoryBudget`, and `too many requests` from `Overload`.
+//! Bounds come from the `MemoryBudget` that a part is given, and `too many requests` from `Overload`.
 
 use crate::tree::{Source, Violation};
 use crate::{assert_only, sources};
@@ -12,11 +12,16 @@ const OWNERS: &[&str] = &[
 ];
 
 const SCALING: &[&str] = &[
-    "MemoryLimit :: of_process",
     ". scale (",
     ". scale_usize (",
     ". scale_buffer (",
     "limit . share (",
+];
+/// What makes a budget, or keeps one for a whole process.
+const CHOOSING: &[&str] = &[
+    "limit_memory (",
+    "Lock < MemoryBudget",
+    "Lock < MemoryLimit",
 ];
 const REFUSING: &[&str] = &[
     "Err (EtcdError :: TooManyRequests)",
@@ -44,6 +49,12 @@ fn only_the_budget_derives_bounds_from_the_memory_limit() {
 }
 
 #[test]
+fn only_the_programs_choose_the_budget() {
+    let programs = ["src/server/mod.rs", "src/server/proxy/mod.rs"];
+    assert_only(&all(CHOOSING), programs.map(|it| (it, "limit_memory")));
+}
+
+#[test]
 fn a_new_refusal_is_counted() {
     // The first only recognizes one. The pool has counted that of the second.
     let known = [
@@ -58,9 +69,10 @@ fn a_new_refusal_is_counted() {
 #[test]
 fn a_private_bound_and_an_uncounted_refusal_are_reported() {
     let found = |text, phrases| uses(&Source::new("src/x.rs", text), phrases).len();
+    assert_eq!(found("fn f() { limit.scale(7) }", SCALING), 1);
     assert_eq!(
-        found("fn f() { MemoryLimit::of_process().scale(7) }", SCALING),
-        2
+        found("static B: OnceLock<MemoryBudget> = f();", CHOOSING),
+        1
     );
     assert_eq!(
         found("fn f() { Err(EtcdError::TooManyRequests) }", REFUSING),

@@ -65,7 +65,7 @@ pub use memory::{
 };
 pub use overload::Overload;
 pub use proposer::Proposer;
-pub use renewer::{Renewer, Renewing};
+pub use renewer::Renewer;
 pub use rusd_proto::ids::{ClusterId, Index, LeaseId, MemberId, RequestId, Term};
 pub use seldom::Seldom;
 pub use timed::Timed;
@@ -76,20 +76,3 @@ pub use transport::port::{Delivery, Port, Refused};
 pub use transport::probe::Probe;
 pub use transport::reply::{Dropped, Pending, Reply, Turn};
 pub use transport::ticker;
-
-// Paths of release 0f808c7.
-
-/// Bounded mailboxes. The same types are at the root of the crate.
-pub mod port {
-    pub use crate::{Delivery, Port, Probe, Refused};
-}
-
-/// Replies. The same types are at the root of the crate.
-pub mod reply {
-    pub use crate::{Dropped, Pending, Reply};
-}
-
-/// Published state. The same types are at the root of the crate.
-pub mod status {
-    pub use crate::{Published, RaftStatus, Role};
-}

@@ -3,7 +3,7 @@
 use crate::lease::KeepAlive;
 use crate::live_leases::InPlace;
 use crate::metrics::counter;
-use crate::{LeaseId, LiveLeases, Pending, Port, Refused, Reply};
+use crate::{LeaseId, LiveLeases, Port, Reply};
 use prometheus::IntCounter;
 use rusd_proto::EtcdError;
 use std::sync::{Arc, LazyLock};
@@ -19,15 +19,6 @@ pub static RENEWED: LazyLock<IntCounter> = LazyLock::new(|| {
         "The number of renewed leases seen by the leader.",
     )
 });
-
-/// The answer to a renewal: the granted time in seconds, or 0 for a lease that does not exist (any more).
-#[derive(Debug)]
-pub enum Renewing {
-    /// It was renewed in place, or does not exist.
-    Done(i64),
-    /// It comes from the lease timer.
-    Asked(Pending<Result<i64, EtcdError>>),
-}
 
 /// Renews leases. Whoever asks has made sure that this member leads, and has applied all that was acknowledged.
 #[derive(Clone, Debug)]
@@ -45,17 +36,6 @@ impl Renewer {
             keep_alive,
             at_timer: Arc::new(Semaphore::new(AT_TIMER_MAX)),
         }
-    }
-
-    /// Renews a lease as of `at_ms`, when its owner asked. Refused if the lease timer has to be asked, and its queue is
-    /// full or it has stopped.
-    pub fn renew(&self, id: LeaseId, at_ms: u64) -> Result<Renewing, Refused<KeepAlive>> {
-        if let Some(ttl_s) = self.renew_in_place(id, at_ms) {
-            return Ok(Renewing::Done(ttl_s));
-        }
-        let (reply, pending) = Reply::channel();
-        self.keep_alive.tell(KeepAlive { id, at_ms, reply })?;
-        Ok(Renewing::Asked(pending))
     }
 
     /// The granted time, or 0 for an unknown lease. None if the lease timer has to be asked.

@@ -15,21 +15,23 @@ const KERNEL_STATS: [&str; 4] = ["sock", "kernel_stack", "pagetables", "slab_unr
 /// Reading that file makes the kernel add up counters of all CPUs, so a reading is reused for this long.
 const KERNEL_REUSE_MS: u64 = 100;
 
+static BUDGET: OnceLock<MemoryBudget> = OnceLock::new();
+
 /// The `memory.stat` of the process's cgroup, if that group sets the limit in force.
 static CGROUP_STAT: OnceLock<(PathBuf, Clock)> = OnceLock::new();
 
 /// The smallest of `--memory-limit`, the host's memory, and the limits of the process's cgroup and its ancestors, in
 /// bytes. None if none of them is known.
 pub fn memory_limit() -> Option<u64> {
-    MemoryLimit::of_process().bytes().or_else(system_limit)
+    budget().limit.bytes().or_else(system_limit)
 }
 
 /// Fixes the limit from which pools, queues and caches are sized. Only the first call in a process has an effect. The
 /// program passes the resulting budget to its parts.
 pub fn limit_memory(configured_bytes: Option<u64>) -> &'static MemoryBudget {
     if let Some(bytes) = configured_bytes.into_iter().chain(system_limit()).min() {
-        MemoryLimit::of_bytes(bytes).install();
-        rusd_proto::txn_parts::limit(MemoryBudget::of_process().clients.txn_parts);
+        BUDGET.get_or_init(|| MemoryBudget::of(MemoryLimit::of_bytes(bytes)));
+        rusd_proto::txn_parts::limit(budget().clients.txn_parts);
         if let Some(stat) = own_stat(&own_cgroups(), Path::new(CGROUP_MOUNT), bytes) {
             CGROUP_STAT.get_or_init(|| (stat, Clock::start()));
         }
@@ -37,7 +39,12 @@ pub fn limit_memory(configured_bytes: Option<u64>) -> &'static MemoryBudget {
             super::allocator::keep_no_free_pages();
         }
     }
-    MemoryBudget::of_process()
+    budget()
+}
+
+/// The budget that [`limit_memory`] has fixed. Other crates are given theirs, so that their tests can choose it.
+pub(crate) fn budget() -> &'static MemoryBudget {
+    BUDGET.get().unwrap_or(&MemoryBudget::AMPLE)
 }
 
 /// What counts against the limit. None on systems without /proc.

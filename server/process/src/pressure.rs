@@ -48,7 +48,7 @@ pub struct MemoryUse {
 impl MemoryUse {
     /// A recent reading. Where the system reports none, nothing counts as used.
     pub fn now() -> Self {
-        Self::within(MemoryLimit::of_process())
+        Self::within(crate::memory::budget().limit)
     }
 
     /// As [`now`](Self::now), against another limit.

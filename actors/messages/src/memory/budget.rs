@@ -14,7 +14,7 @@
 //! Clients have no part of their own. Their pools borrow what these four leave unused, so a large message is admitted
 //! only if the measured use has room for it too.
 
-use super::{MemoryLimit, OF_PROCESS};
+use super::MemoryLimit;
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
@@ -293,11 +293,6 @@ impl MemoryBudget {
         let work = max(budget.replication() + budget.background(), unused);
         budget.index = whole.saturating_sub(budget.resident() + work);
         budget
-    }
-
-    /// The budget of the [installed](MemoryLimit::install) limit. Shells pass it to their cores.
-    pub fn of_process() -> &'static Self {
-        OF_PROCESS.get().unwrap_or(&Self::AMPLE)
     }
 
     /// The top of a limit, which only work that cannot be rejected may use.

@@ -4,12 +4,8 @@ mod budget;
 
 pub use budget::{BackgroundBudget, ClientBudget, MemoryBudget, RaftBudget, StoreBudget};
 
-use std::sync::OnceLock;
-
 /// With this much memory, every bound has its full size.
 const AMPLE_BYTES: u64 = 4 << 30;
-
-static OF_PROCESS: OnceLock<MemoryBudget> = OnceLock::new();
 
 /// How much memory the process may use. Only [`MemoryBudget`] derives bounds from it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,19 +20,6 @@ impl MemoryLimit {
     /// A limit of so many bytes.
     pub const fn of_bytes(bytes: u64) -> Self {
         Self(Some(bytes))
-    }
-
-    /// The limit that was installed, if any.
-    pub fn of_process() -> Self {
-        match OF_PROCESS.get() {
-            Some(budget) => budget.limit,
-            None => Self::NONE,
-        }
-    }
-
-    /// Makes this the limit of the process, unless it has one. Call it before the actors start.
-    pub fn install(self) {
-        OF_PROCESS.get_or_init(|| MemoryBudget::of(self));
     }
 
     /// The limit, if it is known.

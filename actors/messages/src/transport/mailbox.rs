@@ -68,7 +68,7 @@ impl<A: Actor<Context = Context<A>>> Mailbox<A> {
     where
         A: Handler<Delivery<M>>,
     {
-        Port::with_bytes(name, bound, bytes_max, &self.address)
+        Port::to_actor(name, bound, bytes_max, self.address.clone().recipient())
     }
 
     /// Has the actor tick itself once it runs. Otherwise it has only the [`Tick`](crate::Tick)s that a test sends.

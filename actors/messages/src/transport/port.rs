@@ -10,7 +10,7 @@
 use super::deferred::{Deferred, Staging};
 use super::places::{Place, Places};
 use crate::metrics;
-use actix::{Actor, Addr, Handler, Recipient};
+use actix::Recipient;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 use std::fmt;
 use std::future::poll_fn;
@@ -192,26 +192,13 @@ impl<M: Send + 'static> fmt::Debug for Port<M> {
 }
 
 impl<M: Send + 'static> Port<M> {
-    /// A port of the actor at `address`. `name` labels its gauge and its refusal counter.
-    pub fn new<A>(name: &'static str, bound: usize, address: &Addr<A>) -> Self
-    where
-        A: Actor<Context = actix::Context<A>> + Handler<Delivery<M>>,
-    {
-        Self::with_bytes(name, bound, usize::MAX, address)
-    }
-
-    /// As [`new`](Self::new), for messages that bring memory with them: those queued have `bytes_max` or a little more.
-    pub fn with_bytes<A>(
+    pub(super) fn to_actor(
         name: &'static str,
         bound: usize,
         bytes_max: usize,
-        address: &Addr<A>,
-    ) -> Self
-    where
-        A: Actor<Context = actix::Context<A>> + Handler<Delivery<M>>,
-    {
-        let sink = Sink::Actor(address.clone().recipient());
-        Self::over(name, bound, bytes_max, sink)
+        actor: Recipient<Delivery<M>>,
+    ) -> Self {
+        Self::over(name, bound, bytes_max, Sink::Actor(actor))
     }
 
     /// A port of a plain thread that reads a queue.

@@ -15,7 +15,7 @@ use std::task::{self, Wake, Waker};
 use std::time::Duration;
 use tokio::time::{Sleep, sleep};
 
-/// Makes an actor tick itself. Send it after the actor is connected.
+/// Makes an actor tick itself. See [`Mailbox::ticking`](crate::Mailbox::ticking).
 #[derive(Debug)]
 pub struct StartTicking {
     clock: Clock,
@@ -193,7 +193,7 @@ fn wake_ms(ticked_ms: u64, due_ms: Option<u64>, period_ms: u64, sleep_ms_max: u6
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::{Port, Reply, receive};
+    use crate::{Mailbox, Reply, receive};
 
     #[test]
     fn a_sleep_lasts_until_the_deadline_within_its_bounds() {
@@ -253,10 +253,9 @@ mod tests {
         actix::System::new().block_on(async {
             let (sleeper, clock, owner) = (Sleeper::default(), Clock::start(), Arc::default());
             let waited_for = sleeper.waited_for.clone();
-            let address = sleeper.start();
-            let start = Port::new("sleeper_start", 1, &address);
-            start.tell(StartTicking::new(clock, &owner)).unwrap();
-            let port = Port::new("sleeper_after", 1, &address);
+            let mailbox = Mailbox::default().ticking(StartTicking::new(clock, &owner));
+            let port = mailbox.port("sleeper_after", 1);
+            mailbox.start(&actix::Arbiter::current(), sleeper);
             for after_ms in [30, 0, 1, 30] {
                 let idle =
                     tokio::time::timeout(Duration::from_millis(20), std::future::pending::<()>());
