@@ -10,7 +10,8 @@
 //! cells    shared cells gain no field without a reason, and each has one writer
 //! context  api::Context gains no field, and has methods in one file only
 //! memory   bounds come from the memory budget, and refusals are counted
-//! size     lines of functions, files and shells; columns
+//! shells   lines and branches of each actor's files that are not cores
+//! size     lines of functions and files; columns
 //! habits   no stubs, no sleeping, no panics outside of an argued list
 //! paths    each path in these tables exists
 //! targets  a target that runs no tests has none
@@ -30,6 +31,7 @@ mod memory;
 mod modules;
 mod paths;
 mod purity;
+mod shells;
 mod size;
 mod targets;
 mod tree;

@@ -1,11 +1,9 @@
-//! What a reader takes in at once: lines of functions, files and shells, columns of lines.
+//! What a reader takes in at once: lines of functions and files, columns of lines.
 
-use crate::purity::is_shell;
 use crate::tree::{Source, Violation, functions};
 
 const FUNCTION_LINES_MAX: usize = 70;
 const FILE_LINES_MAX: usize = 700;
-const ACTOR_LINES_MAX: usize = 199;
 const COLUMNS_MAX: usize = 120;
 
 /// File, a part of the finding, why.
@@ -36,14 +34,11 @@ pub fn oversized(source: &Source) -> Vec<Violation> {
         }
     }
     let lines = source.text.lines().count();
-    let is_actor = is_shell(&source.path) && source.path.ends_with("/actor.rs");
-    let max = if is_actor {
-        ACTOR_LINES_MAX
-    } else {
-        FILE_LINES_MAX
-    };
-    if lines > max {
-        found.push(source.at(1, format!("the file has {lines} lines, over {max}")));
+    if lines > FILE_LINES_MAX {
+        found.push(source.at(
+            1,
+            format!("the file has {lines} lines, over {FILE_LINES_MAX}"),
+        ));
     }
     for (line, number) in source.text.lines().zip(1..) {
         let columns = line.chars().count();
@@ -81,11 +76,6 @@ fn what_is_too_large_is_reported() {
             "fn f has 72 lines",
         ),
         ("src/x.rs", "use a;\n".repeat(701), "the file has 701 lines"),
-        (
-            "actors/raft/src/actor.rs",
-            "use a;\n".repeat(200),
-            "the file has 200 lines, over 199",
-        ),
         (
             "benches/x.rs",
             format!("// {}\n", "x".repeat(118)),
