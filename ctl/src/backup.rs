@@ -47,7 +47,7 @@ async fn ask(
 
 fn lacks_command(member: &Connection) -> String {
     format!(
-        "{} runs etcd or an earlier release of rusd, which lack this command: ask another member",
+        "{} runs etcd, which lacks this command: ask another member",
         member.url
     )
 }

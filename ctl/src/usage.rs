@@ -72,8 +72,7 @@ pub fn run(settings: &Settings, args: &ArgMatches) -> Result<Vec<u8>> {
 /// Adds the remedy to an error of the Usage service.
 pub fn explained(error: String) -> String {
     if error.contains("unknown service") {
-        "it runs etcd or an older rusd, which report no usage: use rusdutl usage on a snapshot"
-            .into()
+        "it runs etcd, which reports no usage: use rusdutl usage on a snapshot".into()
     } else if error.contains("permission denied") || error.contains("user name is empty") {
         format!("{error}: usage needs a --user with the root role")
     } else {

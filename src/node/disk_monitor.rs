@@ -17,7 +17,6 @@ use rusd_disk::DataDir;
 use rusd_disk::space::{self, Peers, Plan, Space, Spending, Usage, Verdict};
 use rusd_disk::witness::Keeper;
 use rusd_held_files::Watch;
-use rusd_messages::cells::capabilities::Capability;
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::cells::disk_status::DiskStatus;
 use rusd_messages::members::RaiseAlarm;
@@ -257,7 +256,7 @@ impl Monitor {
 
     fn peers(&self) -> Peers {
         let (published, connected) = (self.published.load(), self.connections.all());
-        let reports = |id: &MemberId| self.connections.supports(*id, Capability::Health);
+        let reports = |id: &MemberId| self.connections.is_rusd(*id);
         let members = &published.members;
         let mut peers = Peers {
             // A member that joins has peers before it has applied their additions.

@@ -169,6 +169,7 @@ fn supervised_peers(
         removed,
         former,
         modes,
+        policies,
         notices: (heard, outgoing),
     } = ends;
     let is_removed = Arc::<watch::Sender<bool>>::default();
@@ -183,6 +184,7 @@ fn supervised_peers(
         notices: heard,
         lease_times: graph.ports.lease_times.clone(),
         modes,
+        policies,
         former,
         listing,
         compressed_prefixes,

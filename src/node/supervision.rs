@@ -14,7 +14,7 @@ use rusd_messages::leadership::Notice;
 use rusd_messages::participation::{FormerPeer, PeerVerdict};
 use rusd_messages::peer_keys::Pinner;
 use rusd_messages::{Clock, Delivery, Mailbox, MemberId, Pending, Port, Reply};
-use rusd_peer::{ModeGate, PolicyGate};
+use rusd_peer::PolicyGate;
 use std::sync::Arc;
 
 /// One poll is in flight for each former peer, and the log remembers no more of them than this.
@@ -30,7 +30,8 @@ pub struct PeerEnds {
     pub removed: Pending<()>,
     /// The members that this one has forced out.
     pub former: Vec<FormerPeer>,
-    pub modes: Arc<ModeGate>,
+    pub modes: rusd_state::ModeView,
+    pub policies: PolicyGate,
     /// Takes the notices that arrive, and yields those to send.
     pub notices: (Port<Notice>, flume::Receiver<Delivery<Notice>>),
 }
@@ -114,12 +115,11 @@ pub fn start(
         published: graph.publications.published.clone(),
         own: (member, incarnation),
     };
-    let modes = Arc::new(ModeGate::new(requests.modes.clone(), policies));
-    let (gate, version) = (modes.clone(), requests.version.release());
+    let modes = requests.modes.clone();
+    let (view, version) = (modes.clone(), requests.version.release());
     let mode_facts = move || ModeFacts {
-        modes: gate.modes(),
+        modes: **view.load(),
         version,
-        has_unaware_peer: gate.has_unaware_peer(),
     };
     let ends = PeerEnds {
         former: participation.config().former_peers.clone(),
@@ -128,6 +128,7 @@ pub fn start(
         polls,
         removed: removed.1,
         modes,
+        policies,
     };
     let links = members::Links {
         proposer: graph.proposer(),

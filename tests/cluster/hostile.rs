@@ -268,6 +268,9 @@ async fn removed(client: &mut Client) -> u64 {
     id
 }
 
+const UPGRADE_FIRST: &str =
+    "a member runs a release of rusd before 1.3.0: upgrade every member to 1.3.0 first";
+
 /// What a request says of itself.
 #[derive(Clone, Copy)]
 struct Head {
@@ -275,6 +278,7 @@ struct Head {
     to: u64,
     cluster: u64,
     version: &'static str,
+    capabilities: &'static str,
     /// The private key of a member.
     key: [u8; 32],
 }
@@ -287,7 +291,10 @@ impl Head {
             ("x-etcd-cluster-id", format!("{:x}", self.cluster)),
             ("x-server-version", self.version.to_owned()),
             ("x-min-cluster-version", "3.0.0".to_owned()),
-            ("x-rusd-peer", "1".to_owned()),
+            (
+                "x-rusd-peer",
+                format!("1; capabilities={}", self.capabilities),
+            ),
         ];
         [plain, proof(&self.key, self.cluster, self.from, self.to)].concat()
     }
@@ -304,7 +311,10 @@ fn requests(good: Head, removed: u64, vote: &[u8]) -> Vec<(String, Head, &[u8], 
     let post = || "POST /raft".to_owned();
     let from = |from| Head { from, ..good };
     let other = Head { cluster: 7, ..good };
+    let old = Head { capabilities: "read-lease,relay", ..good };
     vec![
+        (stream(good.from), old, b"", "412", UPGRADE_FIRST),
+        (post(), old, vote, "412", UPGRADE_FIRST),
         (stream(good.from), other, b"", "412", "cluster ID mismatch"),
         (stream(good.from), Head { version: "2.3.0", ..good }, b"", "412", "incompatible version"),
         (stream(good.from), Head { to: 7, ..good }, b"", "412", "to field mismatch"),
@@ -366,6 +376,7 @@ async fn pp_05_pp_08_pp_98_whoever_reaches_the_peer_port_changes_nothing() {
         .position(|it| *it == victims.leader)
         .unwrap();
     let good = Head {
+        capabilities: "lease-batches",
         from: victims.leader,
         to: victims.ids[target.unwrap()],
         cluster: victims.cluster_id,
@@ -407,6 +418,22 @@ async fn pp_05_pp_08_pp_98_whoever_reaches_the_peer_port_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn pp_83_the_stream_of_a_release_before_1_3_0_is_not_read() {
+    let mut victims = Victims::start().await;
+    let impostor = Impostor::start().await;
+    impostor.joins(victims.cluster_id);
+    impostor.runs_an_old_release();
+    let mut client = victims.cluster.patient_client(0).await;
+    let options = MemberAddOptions::new().with_is_learner();
+    client
+        .member_add([&impostor.url], Some(options))
+        .await
+        .unwrap();
+    victims.cluster.server(0).logged(UPGRADE_FIRST);
+    victims.are_untouched("an old release").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn pp_43_pp_98_a_member_that_joins_is_not_misled() {
     let impostor = Impostor::start().await;
     let directory = tempfile::tempdir().unwrap();
@@ -416,8 +443,17 @@ async fn pp_43_pp_98_a_member_that_joins_is_not_misled() {
     let alone = format!(r#"[{{"id":7,"peerURLs":["{other}"]}}]"#);
     let elsewhere =
         format!(r#"[{{"id":7,"peerURLs":["{other}"]}},{{"id":8,"peerURLs":["http://x:1"]}}]"#);
+    let with_own =
+        format!(r#"[{{"id":7,"peerURLs":["{other}"]}},{{"id":8,"peerURLs":["{own}"]}}]"#);
+    impostor.runs_an_old_release();
+    impostor.answers(
+        "/version",
+        "200 OK",
+        br#"{"etcdserver":"3.7.1","etcdcluster":"3.7.0"}"#,
+    );
     for (answer, reason) in [
         ("nonsense".to_owned(), "cannot fetch cluster info"),
+        (with_own, UPGRADE_FIRST),
         (alone, "names 2 members, and the cluster has 1"),
         (elsewhere, "the cluster has no member at"),
         (" ".repeat(5 << 20), "cannot fetch cluster info"),

@@ -27,6 +27,7 @@ pub struct Impostor {
 #[derive(Default)]
 struct Shared {
     cluster: String,
+    is_old: bool,
     /// Whole answers, by the beginning of the path. What has none is answered by nonsense.
     answers: BTreeMap<&'static str, Vec<u8>>,
     /// How often each path was asked for, without what comes behind the second slash.
@@ -61,6 +62,11 @@ impl Impostor {
         self.shared.lock().unwrap().cluster = format!("{cluster:x}");
     }
 
+    /// From now on it says that it runs a release before 1.3.0.
+    pub fn runs_an_old_release(&self) {
+        self.shared.lock().unwrap().is_old = true;
+    }
+
     /// From now on it answers so on paths that begin like this.
     pub fn answers(&self, path: &'static str, status: &str, body: &[u8]) {
         let mut answer = self.head(status, &format!("content-length: {}", body.len()));
@@ -69,10 +75,13 @@ impl Impostor {
     }
 
     fn head(&self, status: &str, length: &str) -> Vec<u8> {
-        let cluster = &self.shared.lock().unwrap().cluster;
+        let Shared {
+            cluster, is_old, ..
+        } = &*self.shared.lock().unwrap();
+        let newest = if *is_old { "relay" } else { "lease-batches" };
         format!(
             "HTTP/1.1 {status}\r\n{length}\r\nx-etcd-cluster-id: {cluster}\r\nx-server-version: 3.7.1\r\n\
-             x-rusd-peer: 1\r\n\r\n"
+             x-rusd-peer: 1; capabilities={newest}\r\n\r\n"
         )
         .into_bytes()
     }

@@ -6,7 +6,6 @@ use crate::notifier::{Changed, Notifier};
 use crate::priority::{self, PriorityConfig};
 use crate::report;
 use actix::{Actor, ActorContext, Context};
-use rusd_messages::cells::capabilities::Capability;
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::cells::outbox::Outbox;
 use rusd_messages::leadership::{HandOver, Joined, LeaderCommand, Notice};
@@ -81,7 +80,7 @@ impl Leadership {
 
     fn facts(&self) -> Facts {
         let (status, connections) = (&self.links.status, &self.links.connections);
-        let reports = |id| connections.supports(id, Capability::Health);
+        let reports = |id| connections.is_rusd(id);
         let (reporting, legacy) = connections.all().into_keys().partition(|it| reports(*it));
         // The cause is set before the pause and cleared after it, so one of the two reads sees it.
         let lacked_files = status.disk.lacks_files.get();

@@ -18,8 +18,6 @@ pub struct ModeFacts {
     pub modes: Modes,
     /// The version that it reports.
     pub version: Release,
-    /// Whether a member runs a build of rusd without apply modes.
-    pub has_unaware_peer: bool,
 }
 
 /// What the shell is to do.
@@ -87,10 +85,7 @@ impl Others {
                 .fold(ApplyMode::NEWEST, ApplyMode::union);
             return (!self.is_any_away).then(|| facts.modes.current.intersection(kept));
         };
-        // A member that is away may lack apply modes, unless the stored mode has already shut such builds out.
-        let all_can_follow =
-            facts.modes.is_stored() || !(facts.has_unaware_peer || self.is_any_away);
-        (modes.is_empty() && !self.is_etcd_away && all_can_follow).then_some(mode)
+        (modes.is_empty() && !self.is_etcd_away).then_some(mode)
     }
 }
 
@@ -139,7 +134,6 @@ mod tests {
         ModeFacts {
             modes: Modes::default().switch(mode(applies_as), 5, false),
             version: reports.parse().unwrap(),
-            has_unaware_peer: false,
         }
     }
 
@@ -177,7 +171,7 @@ mod tests {
             (old, old, &["etcd 3.6.16", "etcd away"], None),
             (old, old, &["etcd 3.6.16", "rusd away"], Some(new)),
             (new, new, &["etcd 3.6.5", "rusd 3.7.1"], Some(old)),
-            (new, new, &["etcd 3.6.5", "rusd away"], None),
+            (new, new, &["etcd 3.6.5", "rusd away"], Some(old)),
             (old, old, &[], None),
             (old, new, &[], Some(new)),
             (old, new, &["rusd 3.7.1", "rusd 3.6.5"], None),
@@ -195,16 +189,6 @@ mod tests {
             let expected = expected.map(|version| Step::Propose(mode(version)));
             assert_eq!(step, expected, "{applies_as} {reports} {peers:?}");
         }
-    }
-
-    #[test]
-    fn no_quirk_begins_beside_a_build_without_apply_modes() {
-        let facts = ModeFacts {
-            has_unaware_peer: true,
-            ..facts("3.7.1", "3.7.1")
-        };
-        let peers = ["etcd 3.6.5", "rusd 3.7.1"];
-        assert_eq!(step(&mut Following::default(), 0, facts, &peers), None);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The report that each member sends to each peer about its own health.
 //!
 //! It travels on the stream of Raft's messages, so its arrival proves that this stream works. Its envelope is a
-//! `MsgBeat`, a local message type that etcd and older releases ignore.
+//! `MsgBeat`, a local message type that etcd ignores.
 
 use crate::MemberId;
 use prost::Message as _;
@@ -29,7 +29,7 @@ pub struct Report {
     /// The milliseconds per second for which it has recently waited to run.
     #[prost(uint64, optional, tag = "4")]
     pub delay_ms: Option<u64>,
-    /// The sender's clock. None from rusd 1.1.0, which measures no round trips.
+    /// The sender's clock.
     #[prost(uint64, optional, tag = "5")]
     pub sent_ms: Option<u64>,
     /// For each peer: `sent_ms` of its newest report, plus the time since that report arrived.
@@ -73,7 +73,7 @@ pub struct Condition {
     /// Its `--leader-priority`.
     #[prost(uint32, tag = "9")]
     pub priority: u32,
-    /// Whether its log takes no entries, for lack of space or files. rusd 1.2.0 and older never say so.
+    /// Whether its log takes no entries, for lack of space or files.
     #[prost(bool, tag = "10")]
     pub is_paused: bool,
 }

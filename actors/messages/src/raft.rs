@@ -1,6 +1,5 @@
 //! What Raft receives.
 
-use crate::cells::capabilities::Capabilities;
 use crate::{Index, MemberId, Reply, RequestId, Term};
 use bytes::Bytes;
 use rusd_proto::conf_change::ConfChange;
@@ -132,8 +131,11 @@ pub struct Step {
 /// What has happened to the connections or the snapshot of a peer. Its events keep their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerEvent {
-    /// The first stream is established, or the peer has announced other capabilities.
-    Connected(Capabilities),
+    /// The first stream is established, or the peer has changed between etcd and rusd.
+    Connected {
+        /// Whether it runs rusd.
+        is_rusd: bool,
+    },
     /// The last stream has ended.
     Disconnected,
     /// A message did not reach the peer.

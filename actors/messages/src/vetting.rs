@@ -34,7 +34,7 @@ pub struct Claims {
 pub struct Process {
     /// None for etcd.
     pub incarnation: Option<Incarnation>,
-    /// None for etcd and releases through 1.0.0, which are not called back.
+    /// None for etcd, which is not called back.
     pub applied: Option<Index>,
     /// An index by which its start was committed.
     pub joined: Option<Index>,
@@ -42,7 +42,7 @@ pub struct Process {
     pub knows: Option<Incarnation>,
     /// Whether it sets an `--initial-cluster-token` that differs from this member's.
     pub has_other_token: bool,
-    /// None for etcd and releases through 1.1.0.
+    /// None for etcd.
     pub claims: Option<Claims>,
 }
 

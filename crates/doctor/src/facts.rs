@@ -116,8 +116,7 @@ pub fn subject(user: &str, prefix: &[u8]) -> String {
     format!("{kind} \"{}\"", key_text(name).replace('`', r"\x60"))
 }
 
-/// A [`Probe`] with its certificates and details. Release 2ff4538 reads and writes the fields up to `certificates`,
-/// so a member's own facts must have all of those.
+/// A [`Probe`] with its certificates and details.
 #[derive(Serialize, Deserialize)]
 pub struct Facts {
     /// A marshalled `StatusResponse`.
@@ -129,9 +128,8 @@ pub struct Facts {
     exposure: Option<Exposure>,
     certificates: Vec<Chain>,
     metrics_error: Option<String>,
-    /// Empty if it is unknown. Absent from release 2ff4538.
-    kind: Option<String>,
-    #[serde(default)]
+    /// Empty if it is unknown.
+    kind: String,
     details: Details,
 }
 
@@ -146,7 +144,7 @@ impl Facts {
             command_line: probe.command_line.ok(),
             exposure: probe.exposure,
             certificates,
-            kind: Some(probe.kind.unwrap_or_default().into()),
+            kind: probe.kind.unwrap_or_default().into(),
             details,
         }
     }
@@ -156,7 +154,6 @@ impl Facts {
         mut self,
         of: &rusd_proto::etcdserverpb::Member,
     ) -> Result<(Probe, Vec<Chain>, Details)> {
-        let kind = self.kind.as_deref().unwrap_or("rusd");
         let probe = Probe {
             endpoint: of.client_ur_ls.first().cloned().unwrap_or_default(),
             status: StatusResponse::decode(&self.status[..]).map_err(|error| error.to_string())?,
@@ -165,7 +162,7 @@ impl Facts {
             command_line: self
                 .command_line
                 .ok_or_else(|| "the member does not report it".into()),
-            kind: ["rusd", "etcd"].into_iter().find(|it| *it == kind),
+            kind: ["rusd", "etcd"].into_iter().find(|it| *it == self.kind),
             exposure: self.exposure,
         };
         for chain in &mut self.certificates {

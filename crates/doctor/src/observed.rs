@@ -39,7 +39,7 @@ pub fn metric_prefixes() -> Vec<&'static str> {
 
 /// The gauge that is 1 for each TLS file that a member cannot reload.
 pub const TLS_RELOAD_FAILING: &str = "rusd_tls_reload_failing";
-/// The metric whose label `version` is rusd's own version. Releases before 1.0.0 lack it.
+/// The metric whose label `version` is rusd's own version.
 pub const BUILD_INFO: &str = "rusd_build_info";
 
 /// The start of the error that a relaying member lists in its status. The cause follows.
@@ -270,7 +270,7 @@ impl Member {
         shown.or(self.probe.as_ref().ok()?.kind)
     }
 
-    /// rusd's own version. None for etcd, and for releases before 1.0.0.
+    /// rusd's own version. None for etcd.
     pub fn rusd_version(&self) -> Option<&str> {
         self.metrics()?.samples(BUILD_INFO).next()?.label("version")
     }

@@ -54,7 +54,7 @@ pub struct Counts {
     pub(crate) errors: Tally,
     /// By cause: `memory`, `evictions`, `queue` or `connections`.
     pub(crate) rejections: Tally,
-    /// Answers `too many requests`, by reason. Release 1.0.0 does not count them.
+    /// Answers `too many requests`, by reason.
     pub(crate) refusals: Tally,
     /// The client with the most rejections.
     pub(crate) rejected_client: Option<String>,

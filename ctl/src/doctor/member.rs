@@ -43,7 +43,7 @@ impl Seen {
     }
 }
 
-/// None if the call fails, as on etcd, on an older rusd, and without the root role.
+/// None if the call fails, as on etcd and without the root role.
 async fn examine(
     client: &Client,
     at: &Connection,

@@ -92,9 +92,9 @@ async fn call_at<Q, T>(
 ) -> Result<T> {
     let mut service = Service::new(to.channel.clone());
     let explain = |status: Status| match status.code() {
-        Code::Unimplemented => Status::unimplemented(
-            "it runs etcd or an early rusd 0.1.0, which have no quotas and limits",
-        ),
+        Code::Unimplemented => {
+            Status::unimplemented("it runs etcd, which has no quotas and limits")
+        }
         _ => status,
     };
     let call = async {

@@ -10,7 +10,7 @@ use clap::{ArgGroup, ArgMatches, Command};
 use rusd_proto::rusdpb as pb;
 use rusd_proto::text::key_text;
 use serde::Serialize;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
 const HISTORY: &str = "max-history-bytes";
 
@@ -163,34 +163,16 @@ async fn set(settings: &Settings, args: &ArgMatches) -> Result<String> {
     }
 }
 
-/// Without a bound on history, it makes the call that release 2ff4538 has too.
 async fn send_set(
     service: &mut Service,
     request: Request<pb::HistoryQuotaSetRequest>,
 ) -> std::result::Result<Response<pb::QuotaSetResponse>, Status> {
-    if request.get_ref().max_history_bytes == 0 {
-        let request = request.map(|it| pb::QuotaSetRequest { quota: it.quota });
-        return service.policy.quota_set(request).await;
-    }
-    match service.history.quota_set(request).await {
-        Err(status) if status.code() == Code::Unimplemented => Err(Status::failed_precondition(
-            "the member runs etcd or rusd 0.1.0: upgrade it, or omit --max-history-bytes",
-        )),
-        response => response,
-    }
+    service.history.quota_set(request).await
 }
 
-/// Empty if the member runs release 2ff4538.
 async fn histories(session: &Session) -> Result<Vec<pb::HistoryQuotaStatus>> {
-    let list = async |it: &mut Service, request: Request<pb::QuotaListRequest>| match it
-        .history
-        .quota_list(request)
-        .await
-    {
-        Err(status) if status.code() == Code::Unimplemented => {
-            Ok(Response::new(Default::default()))
-        }
-        response => response,
+    let list = async |it: &mut Service, request: Request<pb::QuotaListRequest>| {
+        it.history.quota_list(request).await
     };
     let request = pb::QuotaListRequest { serializable: true };
     Ok(session.call(request, list).await?.quotas)

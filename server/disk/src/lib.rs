@@ -428,8 +428,9 @@ fn begin(
     if log.compresses() {
         data_dir.allow_compression()?;
     }
-    let incarnation =
-        log.begin_incarnation(rusd_state::policy::Support::own_mark(rand::random()))?;
+    let incarnation = log.begin_incarnation(
+        rusd_proto::Incarnation::ADMISSION_MARK | u64::from(rand::random::<u32>()),
+    )?;
     if is_full {
         let durable = engines.engine().persist().map_err(DiskError::from);
         let room = Volume::of(&data_dir.log).map_or(0, space::purge_bytes_max);

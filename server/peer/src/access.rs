@@ -82,7 +82,7 @@ impl PeerServer {
         }
         self.peers.shared().check_history(headers)?;
         self.identity.takes(headers)?;
-        self.peers.modes().admits(headers)?;
+        self.peers.policies().admits(handshake::is_rusd(headers))?;
         let sender = self.prove(from, headers).await?;
         // This member may have dropped pins while it ran release 1.3.0. A peer with a key has them.
         if matches!(route, Named::Stream(_))

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// The response is a JSON array of the checksums of URLs. Releases through 1.1.0 respond with 404.
+/// The response is a JSON array of the checksums of URLs.
 pub(super) const PATH: &str = "/rusd/archives";
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -80,7 +80,7 @@ async fn had(remote: &Remote, archive: u32) -> Option<bool> {
                 .ok()?
                 .contains(&archive),
         ),
-        (status, _) => (status == StatusCode::NOT_FOUND).then_some(false),
+        _ => None,
     }
 }
 

@@ -20,7 +20,6 @@ use rusd_doctor::metrics::Metrics;
 use rusd_doctor::observed::{Chain, Cluster, Hash, Hashes, Member, Observer, Probe};
 use rusd_doctor::recent::{Counts, SCRAPE_GAP};
 use rusd_messages::MemberId;
-use rusd_messages::cells::capabilities::Capability;
 use rusd_net::tls::Connector;
 use rusd_proto::etcdserverpb as pb;
 use rusd_settings::{EtcdUrl, Security};
@@ -189,7 +188,7 @@ impl Round<'_> {
         let remote = remote.filter(|_| !member.name.is_empty());
         let remote = remote.ok_or("it was added, but has not started or caught up")?;
         let connections = &self.peers.shared().connections;
-        if connections.supports(MemberId(member.id), Capability::Facts)
+        if connections.is_rusd(MemberId(member.id))
             && let (StatusCode::OK, body) = ask(&remote, FACTS_PATH).await?
             && let Ok(facts) = serde_json::from_slice::<Facts>(&body)
         {

@@ -6,7 +6,6 @@
 use super::credential::Credential;
 use super::visit::Visitor;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
-use rusd_messages::cells::capabilities::Capabilities;
 use rusd_messages::participation::Verdict;
 use rusd_messages::{ClusterId, MemberId};
 use rusd_net::tls::Connector;
@@ -23,7 +22,7 @@ const CLUSTER: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 pub(super) const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
 const RUSD: HeaderName = HeaderName::from_static("x-rusd-peer");
 const INCARNATION: HeaderName = HeaderName::from_static("x-rusd-incarnation");
-/// The sender's build has apply modes.
+/// Release 1.3.0 needs it from every member of rusd.
 const HAS_MODES: HeaderName = HeaderName::from_static("x-rusd-has-apply-modes");
 /// In the response to `/version`: the modes of the sender's log.
 pub(super) const MODES: HeaderName = HeaderName::from_static("x-rusd-apply-modes");
@@ -40,6 +39,11 @@ const VERSION_MIN_TEXT: &str = "3.0.0";
 const RUSD_PROTOCOL: &str = "1";
 const LEARNERS_MAX: &str = "max-learners=";
 const CAPABILITIES: &str = "capabilities=";
+/// Release 1.3.0 uses only the extensions that are named here. A name never changes its meaning.
+const OWN_CAPABILITIES: &str = "read-lease,facts,policies,leader-priority,history-bounds,membership,lease-times,\
+                                health,receipts,bound-proposals,relay,lease-batches";
+/// No header names the release, but this capability is new in 1.3.0.
+const NEW_IN_1_3: &str = "lease-batches";
 
 /// What this member says of itself.
 #[derive(Clone, Debug)]
@@ -120,6 +124,11 @@ const NO_MIXING: Refusal = refusal(
     StatusCode::PRECONDITION_FAILED,
     "members of etcd are refused, as the feature gate MixedCluster is off",
 );
+/// It is a member of rusd from before 1.3.0.
+pub(super) const OLD_RUSD: Refusal = refusal(
+    StatusCode::PRECONDITION_FAILED,
+    "a member runs a release of rusd before 1.3.0: upgrade every member to 1.3.0 first",
+);
 const UNFIT_RELEASE: Refusal = refusal(
     StatusCode::PRECONDITION_FAILED,
     "rusd mixes only with etcd 3.5.21 or a later 3.5, 3.6 and 3.7: upgrade etcd to one of those first",
@@ -197,8 +206,9 @@ impl Identity {
         if let Ok(incarnation) = HeaderValue::try_from(self.incarnation.to_string()) {
             headers.insert(INCARNATION, incarnation);
         }
-        let (learners, own) = (self.learners_max, Capabilities::own());
-        let rusd = format!("{RUSD_PROTOCOL}; {LEARNERS_MAX}{learners}; {CAPABILITIES}{own}");
+        let learners = self.learners_max;
+        let rusd =
+            format!("{RUSD_PROTOCOL}; {LEARNERS_MAX}{learners}; {CAPABILITIES}{OWN_CAPABILITIES}");
         if let Ok(rusd) = HeaderValue::try_from(rusd) {
             headers.insert(RUSD, rusd);
         }
@@ -225,6 +235,7 @@ impl Identity {
     /// Whether the other side is of a kind that belongs to the cluster.
     pub fn takes(&self, headers: &HeaderMap) -> Result<(), Refusal> {
         match is_rusd(headers) {
+            true if is_old_rusd(headers) => Err(OLD_RUSD),
             true => Ok(()),
             false => check_release(self.takes_etcd, text(headers, &VERSION).unwrap_or_default()),
         }
@@ -241,9 +252,12 @@ pub fn is_rusd(headers: &HeaderMap) -> bool {
     headers.contains_key(RUSD)
 }
 
-/// Whether the other side is a build of rusd without apply modes.
-pub(super) fn lacks_modes(headers: &HeaderMap) -> bool {
-    is_rusd(headers) && !headers.contains_key(HAS_MODES)
+/// Whether the other side is a member of rusd from before 1.3.0.
+pub(super) fn is_old_rusd(headers: &HeaderMap) -> bool {
+    let mut names = rusd_parameter(headers, CAPABILITIES)
+        .unwrap_or_default()
+        .split(',');
+    is_rusd(headers) && !names.any(|it| it.trim() == NEW_IN_1_3)
 }
 
 /// Says that the sender has forced the addressee out.
@@ -264,11 +278,6 @@ pub fn incarnation(headers: &HeaderMap) -> Option<Incarnation> {
 /// How many learners the other side allows, if it says so.
 pub fn learners_max(headers: &HeaderMap) -> Option<u32> {
     rusd_parameter(headers, LEARNERS_MAX)?.parse().ok()
-}
-
-/// The extensions that the other side understands. etcd and release d290ad7 announce none.
-pub fn capabilities(headers: &HeaderMap) -> Capabilities {
-    Capabilities::parse(rusd_parameter(headers, CAPABILITIES).unwrap_or_default())
 }
 
 fn rusd_parameter<'a>(headers: &'a HeaderMap, prefix: &str) -> Option<&'a str> {
@@ -364,30 +373,31 @@ mod tests {
         let headers = identity.of_response();
         assert!(is_rusd(&headers));
         assert_eq!(learners_max(&headers), Some(3));
-        assert_eq!(capabilities(&headers), Capabilities::own());
+        assert_eq!(identity.takes(&headers), Ok(()));
+        let names = rusd_parameter(&headers, CAPABILITIES).unwrap();
+        assert!(
+            names.split(',').count() == 12 && !names.contains(' '),
+            "{names}"
+        );
         let earlier = HeaderMap::from_iter([(RUSD, HeaderValue::from_static(RUSD_PROTOCOL))]);
         assert_eq!((is_rusd(&earlier), learners_max(&earlier)), (true, None));
+        assert_eq!(identity.takes(&earlier), Err(OLD_RUSD));
     }
 
     #[test]
-    fn only_announced_capabilities_count() {
-        use rusd_messages::cells::capabilities::Capability::ReadLease;
-        for (value, expected) in [
-            ("1; max-learners=1", false),
-            ("1; capabilities=", false),
-            ("1; capabilities=read-lease-2; other=read-lease", false),
+    fn a_release_before_1_3_0_is_known_by_its_capabilities() {
+        for (value, is_old) in [
+            ("1; max-learners=1", true),
+            ("1; capabilities=read-lease,relay", true),
+            ("1; capabilities=lease-batches-2; other=lease-batches", true),
             (
-                "2; other; capabilities=later, read-lease; max-learners=1",
-                true,
+                "2; other; capabilities=later, lease-batches; max-learners=1",
+                false,
             ),
         ] {
             let headers = HeaderMap::from_iter([(RUSD, HeaderValue::from_static(value))]);
-            assert_eq!(
-                capabilities(&headers).contains(ReadLease),
-                expected,
-                "{value}"
-            );
+            assert_eq!(is_old_rusd(&headers), is_old, "{value}");
         }
-        assert_eq!(capabilities(&HeaderMap::new()), Capabilities::default());
+        assert!(!is_old_rusd(&HeaderMap::new()));
     }
 }

@@ -6,7 +6,6 @@ use super::responses::{Answer, empty};
 use bytes::Bytes;
 use http::{Method, StatusCode};
 use prost::Message;
-use rusd_messages::cells::capabilities::Capability;
 use rusd_messages::leadership::{Notice, NoticeKind};
 use rusd_messages::{Delivery, Index, MemberId, Term};
 use std::sync::Arc;
@@ -38,10 +37,7 @@ struct Body {
 pub async fn send_notices(peers: Arc<Peers>, notices: flume::Receiver<Delivery<Notice>>) {
     while let Ok(delivery) = notices.recv_async().await {
         let Notice { peer, term, kind } = delivery.open();
-        let is_aware = peers
-            .shared()
-            .connections
-            .supports(peer, Capability::LeaderPriority);
+        let is_aware = peers.shared().connections.is_rusd(peer);
         // A notice that has waited behind another is outdated, and the newest one replaces it.
         let Some(remote) = peers
             .remote(peer)

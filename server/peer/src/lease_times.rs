@@ -6,7 +6,6 @@ use super::responses::{Answer, empty};
 use bytes::Bytes;
 use http::{Method, StatusCode};
 use prost::Message;
-use rusd_messages::cells::capabilities::Capability;
 use rusd_messages::lease::LeaseTimes;
 use rusd_messages::{Delivery, MemberId, Port, Stop};
 use std::sync::Arc;
@@ -65,10 +64,7 @@ impl LeaseTimesLink {
 /// Sends one page at a time, outside of Raft's streams.
 async fn send(peers: &Peers, mut page: LeaseTimes) {
     let (leader, began) = (MemberId(page.leader), Instant::now());
-    let is_aware = peers
-        .shared()
-        .connections
-        .supports(leader, Capability::LeaseTimes);
+    let is_aware = peers.shared().connections.is_rusd(leader);
     let Some(remote) = peers.remote(leader).filter(|_| is_aware) else {
         return;
     };

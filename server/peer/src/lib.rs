@@ -24,13 +24,13 @@
 //! | `comparison`, `standalone` | the hashes for the corruption checks; those checks without their actor |
 //! | `join`, `neighbours` | a member without data looks for its cluster, and whether it fits in |
 //! | `early_port` | the questions of the start gate, and the peer port before the member runs |
-//! | `survey`, `modes` | the apply mode and version that a new member takes over; peers that cannot follow the log |
+//! | `survey` | the apply mode and version that a new member takes over |
 //! | `mixed`, `visit` | the comparison with etcd members; a client session with one of them |
 //! | `diagnosis` | the facts of all members, for `doctor` |
 //! | `presence` | whether a member runs, for a snapshot without a quorum |
 //! | `archives` | the backup archives that the members have had |
 //! | `tunnels` | the connections on which a member relays its clients' calls |
-//! | `policy_gate` | peers that do not support quotas and rate limits |
+//! | `policy_gate` | keeps etcd out while there are quotas or rate limits |
 //! | `greeting` | the reports of `--auto-membership` |
 //! | `leadership`, `lease_times` | the notices of `--leader-priority`; the times of leases after a handover |
 //! | `lease_batches` | a follower's renewals and TTL queries, on one connection to the leader |
@@ -61,7 +61,6 @@ mod listing;
 mod messages;
 mod metrics;
 pub mod mixed;
-mod modes;
 mod neighbours;
 mod peers;
 mod policy_gate;
@@ -97,7 +96,6 @@ pub use join::{Found, join};
 pub use leadership::send_notices;
 pub use lease_times::LeaseTimesLink;
 pub use listing::Listing;
-pub use modes::ModeGate;
 pub use neighbours::{Misfit, Newcomer};
 pub use peers::{PeerLinks, Peers};
 pub use policy_gate::PolicyGate;

@@ -34,6 +34,8 @@ pub enum Misfit {
     Unsupported(Release),
     #[error("{}", rusd_disk::inherited::UnknownPatch(*.0))]
     UnknownPatch(u64),
+    #[error("cannot join the member at {0}: {reason}", reason = handshake::OLD_RUSD.body)]
+    OldRusd(String),
     #[error("the member at {url} is etcd {version}: {reason}")]
     Release {
         url: String,
@@ -76,7 +78,8 @@ pub(super) struct Neighbour {
     pub(super) url: EtcdUrl,
     pub(super) is_rusd: bool,
     pub(super) compresses_log: bool,
-    /// None of etcd, and of builds without apply modes.
+    pub(super) is_old_rusd: bool,
+    /// None of etcd.
     pub(super) modes: Option<Modes>,
     pub(super) versions: Versions,
 }
@@ -93,7 +96,7 @@ impl Neighbour {
         self.versions.etcdserver.parse().ok()
     }
 
-    pub(super) fn misfit(&self, reason: &'static str) -> Misfit {
+    fn misfit(&self, reason: &'static str) -> Misfit {
         Misfit::Release {
             url: self.url.to_string(),
             version: self.versions.etcdserver.clone(),
@@ -112,6 +115,9 @@ pub(super) async fn meet(
 ) -> Result<Vec<Neighbour>, Misfit> {
     let answers = join_all(members.iter().map(|urls| ask(connector, urls, timeout))).await;
     let met: Vec<Neighbour> = answers.into_iter().flatten().collect();
+    if let Some(old) = met.iter().find(|one| one.is_old_rusd) {
+        return Err(Misfit::OldRusd(old.url.to_string()));
+    }
     for one in met.iter().filter(|one| !one.is_rusd) {
         handshake::check_release(takes_etcd, &one.versions.etcdserver)
             .map_err(|refusal| one.misfit(refusal.body))?;
@@ -180,6 +186,7 @@ pub(super) async fn ask(
             return Some(Neighbour {
                 url,
                 is_rusd,
+                is_old_rusd: handshake::is_old_rusd(&headers),
                 compresses_log: headers.contains_key(handshake::LOG_COMPRESSION),
                 modes: modes.and_then(|modes| modes.to_str().ok()?.parse().ok()),
                 versions,

@@ -4,7 +4,7 @@
 use super::compression::Prefixes;
 use super::lease_times::LeaseTimesLink;
 use super::listing::Listing;
-use super::modes::ModeGate;
+use super::policy_gate::PolicyGate;
 use super::remote::{Reading, Remote};
 use super::shared::Shared;
 use super::stream::Kind;
@@ -18,7 +18,9 @@ use rusd_messages::members::MembersChanged;
 use rusd_messages::participation::{FormerPeer, PeerVerdict, Verdict};
 use rusd_messages::peer_keys::PublicKey;
 use rusd_messages::{Delivery, MemberId, Port, Published};
+use rusd_proto::apply_mode::Modes;
 use rusd_settings::EtcdUrl;
+use rusd_state::ModeView;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -40,7 +42,8 @@ pub struct Peers {
     vetting: Arc<Vetting>,
     /// The members that this one has forced out.
     former: Vec<FormerPeer>,
-    modes: Arc<ModeGate>,
+    modes: ModeView,
+    policies: Arc<PolicyGate>,
     pub(super) notices: Port<Notice>,
     pub(super) lease_times: LeaseTimesLink,
     pub(super) archives: OnceLock<Arc<super::archives::Archives>>,
@@ -64,8 +67,10 @@ pub struct PeerLinks {
     pub notices: Port<Notice>,
     /// Carries the lease times of a former leader.
     pub lease_times: LeaseTimesLink,
-    /// Refuses the peers that cannot follow the apply mode.
-    pub modes: Arc<ModeGate>,
+    /// The apply modes to report.
+    pub modes: ModeView,
+    /// Refuses etcd while there are policies.
+    pub policies: PolicyGate,
     /// The members that this one has forced out.
     pub former: Vec<FormerPeer>,
     /// A caller that the applied state lacks is dialled if this lists it.
@@ -94,6 +99,7 @@ impl Peers {
             vetting: Arc::new(links.vetting),
             former: links.former,
             modes: links.modes,
+            policies: Arc::new(links.policies),
             notices: links.notices,
             lease_times: links.lease_times,
             archives: OnceLock::new(),
@@ -119,8 +125,12 @@ impl Peers {
             .collect()
     }
 
-    pub(super) fn modes(&self) -> &ModeGate {
-        &self.modes
+    pub(super) fn modes(&self) -> Modes {
+        **self.modes.load()
+    }
+
+    pub(super) fn policies(&self) -> &PolicyGate {
+        &self.policies
     }
 
     pub(super) fn was_forced(&self) -> bool {
@@ -186,7 +196,6 @@ impl Peers {
         for (id, mut peer) in peers.extract_if(.., has_left) {
             info!("local-member-id" = %own, "removed-remote-peer-id" = %id, "removed remote peer");
             self.outbox.close(id);
-            self.modes.forget(id);
             if !published.removed.contains(&id) {
                 // It comes back when the entry that adds it is applied again, and its next connections are to count.
                 metrics::forgotten(own, id);
@@ -280,7 +289,6 @@ impl Peers {
             let is_away = |id: &MemberId| self.shared.connections.get(*id).is_none();
             let away = strangers.map(|(id, _)| *id).find(is_away)?;
             self.outbox.close(away);
-            self.modes.forget(away);
             peers.remove(&away);
         }
         Some(())
@@ -298,7 +306,7 @@ impl Peers {
             self.shared.clone(),
             self.verdicts.clone(),
             self.vetting.add(id, self.shared.clone(), queue.clone()),
-            self.modes.clone(),
+            self.policies.clone(),
             Reading {
                 runtime: self.reading.clone(),
                 compressed: self.compressed.clone(),

@@ -1,23 +1,17 @@
-//! Keeps out the peers that do not support the cluster's quotas and rate limits. They would store other policies.
+//! Keeps etcd out while the cluster has quotas or rate limits. It would store other policies.
 
-use super::handshake::{self, Refusal, refusal};
+use super::handshake::{Refusal, refusal};
 use arc_swap::ArcSwap;
-use http::{HeaderMap, StatusCode};
-use rusd_messages::cells::capabilities::Capability;
+use http::StatusCode;
 use rusd_messages::{MemberId, Published};
 use rusd_proto::Incarnation;
-use rusd_state::policy::{PolicyView, Support};
+use rusd_state::policy::PolicyView;
 use std::sync::Arc;
 
 const NO_POLICIES: Refusal = refusal(
     StatusCode::PRECONDITION_FAILED,
-    "this cluster has quotas or rate limits, which etcd and an early rusd 0.1.0 lack: run a newer rusd on \
+    "this cluster has quotas or rate limits, which etcd lacks: run rusd on \
      that member, or remove them with `rusdctl quota delete` and `rusdctl limit delete`",
-);
-const NO_HISTORY_BOUNDS: Refusal = refusal(
-    StatusCode::PRECONDITION_FAILED,
-    "this cluster has quotas with a bound on history, which rusd 0.1.0 lacks: run a newer rusd on \
-     that member, or repeat `rusdctl quota set` without --max-history-bytes",
 );
 
 /// See the module.
@@ -32,25 +26,14 @@ pub struct PolicyGate {
 }
 
 impl PolicyGate {
-    /// What the sender of these headers supports.
-    pub(super) fn support(headers: &HeaderMap) -> Support {
-        let has = handshake::capabilities(headers);
-        Support::announced(
-            has.contains(Capability::Policies),
-            has.contains(Capability::HistoryBounds),
-        )
-    }
-
     /// A member refuses no peer until it has applied its own publication. Before that, its policies may have been
     /// deleted, and that peer may be the leader that has the deletion.
-    pub(super) fn admits(&self, support: Support) -> Result<(), Refusal> {
+    pub(super) fn admits(&self, is_rusd: bool) -> Result<(), Refusal> {
         let (member, incarnation) = &self.own;
         let has_joined = || self.published.load().incarnations.get(member) == Some(incarnation);
-        let is_lacking = support < Support::OWN && support < self.policies.load().needs();
-        match (is_lacking && has_joined(), support) {
-            (false, _) => Ok(()),
-            (true, Support::Nothing) => Err(NO_POLICIES),
-            (true, _) => Err(NO_HISTORY_BOUNDS),
+        match is_rusd || self.policies.load().is_empty() || !has_joined() {
+            true => Ok(()),
+            false => Err(NO_POLICIES),
         }
     }
 }

@@ -11,7 +11,6 @@ pub(super) use reading::Reading;
 use super::dial::{self, DialError, Driver};
 use super::frame::FrameError;
 use super::handshake::{self, LOST_DATA, Refusal};
-use super::modes::ModeGate;
 use super::policy_gate::PolicyGate;
 use super::shared::Shared;
 use super::stream::Kind;
@@ -49,7 +48,7 @@ pub struct Remote {
     vetted: Arc<Vetted>,
     /// Why the last dial failed, if a stopped peer does not explain it.
     failure: Mutex<Option<String>>,
-    modes: Arc<ModeGate>,
+    policies: Arc<PolicyGate>,
     reading: Reading,
     urls: Mutex<Vec<EtcdUrl>>,
     /// Which URL is in use. Any failure moves on to the next, for all connections (PP-10).
@@ -77,14 +76,10 @@ impl<'a> Open<'a> {
         *streams += 1;
         remote.absence.end();
         remote.was_connected.store(true, Ordering::Relaxed);
-        let capabilities = handshake::capabilities(headers);
-        if remote.shared.connections.announce(remote.id, capabilities) {
-            // The peer has restarted as another build, and a stream of its previous process has not timed out yet.
-            remote.tell(PeerEvent::Connected(capabilities));
-        }
-        if *streams == 1 {
+        let is_etcd = !handshake::is_rusd(headers);
+        // The peer may have restarted as the other program, while a stream of its previous process is still open.
+        if remote.shared.connections.is_etcd(remote.id) != Some(is_etcd) || *streams == 1 {
             let version = handshake::version_text(headers);
-            let is_etcd = !handshake::is_rusd(headers);
             remote.compare_rules(headers);
             let since_ms = remote.shared.clock.now_ms();
             let connection = Connection {
@@ -93,8 +88,10 @@ impl<'a> Open<'a> {
                 is_etcd,
             };
             remote.shared.connections.set(remote.id, Some(connection));
+            remote.tell(PeerEvent::Connected { is_rusd: !is_etcd });
+        }
+        if *streams == 1 {
             metrics::connected(remote.shared.identity.member, remote.id, true);
-            remote.tell(PeerEvent::Connected(capabilities));
             events::active(remote.id);
         }
         remote
@@ -168,6 +165,7 @@ impl StreamEnd {
             }
             Self::Dial(error) => error.is_unresolved(),
             Self::Refused { status, .. } => *status == StatusCode::PRECONDITION_FAILED,
+            Self::Excluded(reason) => *reason == handshake::OLD_RUSD.body,
             _ => false,
         }
     }
@@ -190,7 +188,7 @@ impl Remote {
         shared: Shared,
         verdicts: Port<PeerVerdict>,
         vetted: Arc<Vetted>,
-        modes: Arc<ModeGate>,
+        policies: Arc<PolicyGate>,
         reading: Reading,
     ) -> Self {
         Self {
@@ -200,7 +198,7 @@ impl Remote {
             verdicts,
             vetted,
             failure: Mutex::default(),
-            modes,
+            policies,
             reading,
             urls: Mutex::new(urls),
             url: AtomicUsize::new(0),
@@ -255,7 +253,7 @@ impl Remote {
 
     /// Whether it is connected, and understands what only members of rusd do.
     pub fn is_rusd(&self) -> bool {
-        self.shared.connections.is_etcd(self.id) == Some(false)
+        self.shared.connections.is_rusd(self.id)
     }
 
     /// Whether it is connected, and does not.
@@ -422,10 +420,14 @@ impl Remote {
             });
         }
         let vetted = self.vetted.answered(response.headers(), status, "").await;
+        let is_rusd = handshake::is_rusd(response.headers());
         let taken = self.shared.identity.takes(response.headers());
-        if let Err(refusal) = taken.and_then(|()| self.modes.dialled(self.id, response.headers())) {
+        if let Err(refusal) = taken.and_then(|()| self.policies.admits(is_rusd)) {
             let (version, reason) = (handshake::version_text(response.headers()), refusal.body);
-            return Err(StreamEnd::Unwelcome { version, reason });
+            return Err(match is_rusd {
+                true => StreamEnd::Excluded(reason),
+                false => StreamEnd::Unwelcome { version, reason },
+            });
         }
         vetted.map_err(|refusal| StreamEnd::Excluded(refusal.body))?;
         let window = compression::agreed(response.headers(), self.shared.budget)?;
@@ -434,14 +436,13 @@ impl Remote {
         let opened = Instant::now();
         let _open = Open::new(self, kind, response.headers());
         self.report(Verdict::NoObjection);
-        let support = PolicyGate::support(response.headers());
         let process = handshake::incarnation(response.headers()).unwrap_or_default();
         // Dropping the set ends the reader.
         let mut reader = JoinSet::new();
         reader.spawn_on(
             self.clone().read(
                 (kind, window),
-                (process, support),
+                (process, is_rusd),
                 response.into_body(),
                 driver,
             ),

@@ -338,7 +338,7 @@ impl PeerServer {
     /// PP-34.
     fn version(&self) -> Response<PeerBody> {
         let mut response = json(rusd_api::context::versions_json(Some(self.api.context())));
-        if let Ok(modes) = HeaderValue::try_from(self.peers.modes().modes().to_string()) {
+        if let Ok(modes) = HeaderValue::try_from(self.peers.modes().to_string()) {
             response.headers_mut().insert(handshake::MODES, modes);
         }
         if self.api.context().status.log.compresses.get() {

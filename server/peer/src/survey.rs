@@ -1,6 +1,5 @@
 //! What a joining or adopted member takes over from its cluster: the apply mode, and the version to report.
 
-use super::modes::UNAWARE_MEMBER;
 use super::neighbours::{self, Misfit, Neighbour};
 use rusd_disk::inherited::Inheritance;
 use rusd_net::tls::Connector;
@@ -73,9 +72,7 @@ impl Survey {
         let named = named.filter(|named| cluster.is_none_or(|it| it == named.cluster()));
         let named_mode = named.map(|it| ApplyMode::of(it).ok_or(Misfit::Unsupported(it)));
         // A rusd member with the default modes may itself have been adopted while no other member ran.
-        let is_told = met
-            .iter()
-            .any(|one| !one.is_rusd || one.modes.is_none_or(Modes::is_stored));
+        let is_told = met.iter().any(|one| one.modes.is_none_or(Modes::is_stored));
         let modes = match named_mode.transpose()? {
             Some(mode) if !is_told => Modes::constant(mode),
             _ => modes(met)?,
@@ -116,8 +113,7 @@ impl Survey {
         checked.map_err(|unknown| Misfit::UnknownPatch(unknown.0))
     }
 
-    /// What the member stores of it. Unless `log_compression` is set, its log is like those of the others. A cluster
-    /// that began on 1.0.0 can then always return to that release.
+    /// What the member stores of it. Unless `log_compression` is set, its log is like those of the others.
     pub fn inheritance(&self, log_compression: Option<bool>) -> Inheritance {
         Inheritance {
             compresses_log: log_compression.unwrap_or(!self.has_plain_log),
@@ -125,11 +121,6 @@ impl Survey {
             version: self.version(),
             is_blind: self.is_blind,
         }
-    }
-
-    /// The modes of a state that has applied the log through `applied`.
-    pub fn modes_at(&self, applied: u64) -> Modes {
-        self.modes.as_of(applied)
     }
 
     /// The version that the member keeps reporting.
@@ -158,13 +149,6 @@ fn modes(met: &[Neighbour]) -> Result<Modes, Misfit> {
         let describe = |one: &&Neighbour| format!("{} at {}", one.versions.etcdserver, one.url);
         let all: Vec<String> = etcd.iter().map(describe).collect();
         return Err(Misfit::Disagreeing(all.join(", ")));
-    }
-    let has_unaware = met.iter().any(|one| one.is_rusd && one.modes.is_none());
-    if let Some(one) = etcd
-        .first()
-        .filter(|_| has_unaware && mode != ApplyMode::NEWEST)
-    {
-        return Err(one.misfit(UNAWARE_MEMBER.body));
     }
     let stored = met
         .iter()
@@ -197,6 +181,7 @@ mod tests {
             compresses_log: false,
             url: "http://m:2380".parse().unwrap(),
             is_rusd: modes.is_some(),
+            is_old_rusd: false,
             modes,
             versions: Versions {
                 etcdserver: server.to_owned(),
@@ -218,7 +203,7 @@ mod tests {
         let survey = Survey::for_adoption(met, Release::of_cluster(stored), given);
         let survey = survey.map_err(|misfit| misfit.to_string())?;
         let version = survey.version.unwrap().to_string();
-        Ok((version, survey.modes_at(50).current, survey.is_blind))
+        Ok((version, survey.modes.as_of(50).current, survey.is_blind))
     }
 
     #[test]
@@ -287,6 +272,6 @@ mod tests {
             (kept.version(), given.version()),
             (Some(Release::v3(6, 5)), None)
         );
-        assert_eq!(given.modes_at(0).current, mode("3.6.5"));
+        assert_eq!(given.modes.as_of(0).current, mode("3.6.5"));
     }
 }

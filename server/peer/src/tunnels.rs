@@ -17,7 +17,6 @@ use hyper_util::rt::TokioIo;
 use rusd_api::dial::{Dial, Dialed, Purpose};
 use rusd_api::relaying::core::{Carriage, rank_peers};
 use rusd_messages::MemberId;
-use rusd_messages::cells::capabilities::Capability;
 use rusd_net::tls::Stream;
 use rusd_net::{Certificate, Peer, PeerAddress};
 use rusd_settings::Security;
@@ -58,8 +57,6 @@ struct Claim {
     common_name: Option<String>,
     /// The healthy member must have reached it.
     revision: i64,
-    /// rusd 1.2.0 neither sends nor reads it.
-    #[serde(default)]
     is_for_snapshot: bool,
 }
 
@@ -234,7 +231,7 @@ impl Dial for Tunnels {
             .members
             .iter()
             .map(|it| (MemberId(it.id), it.is_learner));
-        let capable = members.filter(|it| context.connections.supports(it.0, Capability::Relay));
+        let capable = members.filter(|it| context.connections.is_rusd(it.0));
         rank_peers(capable, context.status.raft.leader())
     }
 

@@ -6,14 +6,13 @@ use futures_util::future::{BoxFuture, join_all};
 use rusd_api::{Context, Steering};
 use rusd_autopilot::{Member, PilotMessage, Refusal, View};
 use rusd_doctor::facts::PeerFault;
-use rusd_messages::cells::capabilities::Capability;
 use rusd_messages::{MemberId, Overload, Reply};
 use rusd_proto::conf_change::Change;
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::rusdpb::{MembershipIntent, MembershipStatus, ResizeRequest};
 use rusd_proto::{Code, EtcdError};
 use rusd_state::intent::{self, IntentView};
-use rusd_state::policy::{Support, error};
+use rusd_state::policy::error;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -59,18 +58,11 @@ impl Cluster {
         let published = self.context.published.load();
         let intent = self.intent.load().as_deref().cloned();
         let connected = connections.all();
-        // Of a member that is down, its last start counts. Releases through 2ff4538 state no support in it.
+        // Of a member that is down, its last start counts.
         let is_unsupported = |it: &&pb::Member| match MemberId(it.id) {
             id if id == *own => false,
-            id if connected.contains_key(&id) => !connections.supports(id, Capability::Membership),
-            id => {
-                !it.client_ur_ls.is_empty()
-                    && published
-                        .incarnations
-                        .get(&id)
-                        .and_then(|it| Support::stated_by(*it))
-                        .is_none()
-            }
+            id if connected.contains_key(&id) => !connections.is_rusd(id),
+            id => !it.client_ur_ls.is_empty() && !published.incarnations.contains_key(&id),
         };
         Box::new(View {
             cluster: self.context.cluster.0,

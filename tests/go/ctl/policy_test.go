@@ -300,7 +300,7 @@ func TestPoliciesExcludeMembersThatLackThem(t *testing.T) {
 	h.Check(t, old.CatchUp(m))
 	g.await(m, "limit set --prefix /a/ --requests-per-second 1 -w json", "runs etcd")
 	_, err := rusdctl(old, "quota list")
-	h.Check(t, lacks(err, "have no quotas and limits"))
+	h.Check(t, lacks(err, "has no quotas and limits"))
 	old.Kill()
 	g.await(m, "quota set /a/ --max-keys 1", "its support is unknown")
 }

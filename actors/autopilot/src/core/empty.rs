@@ -147,7 +147,7 @@ impl Autopilot {
             let manual = list
                 .find(|it| matches!(self.peers.answer_at(&it.urls), Some(Answer::Manual { .. })));
             return Some(format!(
-                "{} runs etcd, an older rusd, or rusd without --auto-membership. Run all members with the flag, \
+                "{} runs etcd, or rusd without --auto-membership. Run all members with the flag, \
                  or add this one with `etcdctl member add`",
                 manual.map_or("an unlisted member", |it| &it.name)
             ));

@@ -22,7 +22,7 @@ pub enum Target {
 pub enum Answer {
     /// A process with `--auto-membership`.
     Report(Box<Report>),
-    /// etcd, an older rusd, or a member without the flag.
+    /// etcd, or a member without the flag.
     Manual {
         /// Its cluster ID.
         cluster: u64,

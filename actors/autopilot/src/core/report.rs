@@ -137,7 +137,7 @@ pub struct View {
     pub removed: BTreeSet<u64>,
     /// The peers that Raft is connected to.
     pub connected: BTreeSet<u64>,
-    /// The members that run etcd or an older rusd.
+    /// The members that run etcd.
     pub unsupported: BTreeSet<u64>,
     /// None until automatic membership has been on.
     pub intent: Option<MembershipIntent>,

@@ -173,7 +173,7 @@ impl Autopilot {
             Some(names(view.members.iter().filter(|it| has(it)))).filter(|it| !it.is_empty())
         };
         if let Some(old) = those(&|it| view.unsupported.contains(&it.id)) {
-            return Some(format!("etcd or an older rusd runs on {old}"));
+            return Some(format!("etcd runs on {old}"));
         }
         if view.intent.is_some() {
             return None;

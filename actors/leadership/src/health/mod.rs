@@ -91,7 +91,7 @@ pub struct Facts {
     pub voters: BTreeSet<MemberId>,
     /// The connected peers that support reports.
     pub reporting: BTreeSet<MemberId>,
-    /// The other connected peers: etcd, and rusd up to 1.0.0.
+    /// The other connected peers, which run etcd.
     pub legacy: BTreeSet<MemberId>,
     /// The newest report of each peer.
     pub reports: Reports,

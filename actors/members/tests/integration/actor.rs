@@ -84,7 +84,6 @@ fn with_supervised(
             modes: Box::new(|| rusd_members::ModeFacts {
                 modes: Default::default(),
                 version: Default::default(),
-                has_unaware_peer: false,
             }),
         };
         let ((mailbox, ports), core) = (rusd_members::mailbox(), Participation::new(known, 0));

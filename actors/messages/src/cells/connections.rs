@@ -1,7 +1,6 @@
 //! With whom this member is connected. Writer: the connections to other members. Readers: the handlers that change the
 //! membership, and the members actor, which compares versions.
 
-use super::capabilities::{Capabilities, Capability};
 use super::peer_health::PeerHealth;
 use crate::MemberId;
 use std::collections::BTreeMap;
@@ -23,7 +22,6 @@ pub struct Connection {
 #[derive(Debug, Default)]
 pub struct Connections(
     RwLock<BTreeMap<MemberId, Connection>>,
-    RwLock<BTreeMap<MemberId, Capabilities>>,
     RwLock<BTreeMap<MemberId, (u64, u64)>>,
     AtomicU64,
     PeerHealth,
@@ -37,9 +35,7 @@ impl Connections {
             Some(connection) => drop(all.insert(member, connection)),
             None => {
                 all.remove(&member);
-                let mut announced = self.1.write().unwrap_or_else(PoisonError::into_inner);
-                announced.remove(&member);
-                let mut clocks = self.2.write().unwrap_or_else(PoisonError::into_inner);
+                let mut clocks = self.1.write().unwrap_or_else(PoisonError::into_inner);
                 clocks.remove(&member);
             }
         }
@@ -47,52 +43,36 @@ impl Connections {
         self.health().wake();
     }
 
-    /// Records the capabilities that a member has announced on a new stream. True if they replace different ones.
-    pub fn announce(&self, member: MemberId, capabilities: Capabilities) -> bool {
-        let mut announced = self.1.write().unwrap_or_else(PoisonError::into_inner);
-        let before = announced.insert(member, capabilities);
-        before.is_some_and(|before| before != capabilities)
-    }
-
-    /// Whether a member is connected, and has announced a capability on its newest stream.
-    pub fn supports(&self, member: MemberId, capability: Capability) -> bool {
-        let announced = self.1.read().unwrap_or_else(PoisonError::into_inner);
-        announced
-            .get(&member)
-            .is_some_and(|it| it.contains(capability))
-    }
-
-    /// All that a connected member has announced.
-    pub fn capabilities(&self, member: MemberId) -> Option<Capabilities> {
-        let announced = self.1.read().unwrap_or_else(PoisonError::into_inner);
-        announced.get(&member).copied()
+    /// Whether a member is connected, and runs rusd.
+    pub fn is_rusd(&self, member: MemberId) -> bool {
+        self.is_etcd(member) == Some(false)
     }
 
     /// Records that a member's wall clock showed `time_ms` when this member's [`Clock`](crate::Clock) showed `at_ms`.
     pub fn note_clock(&self, member: MemberId, at_ms: u64, time_ms: u64) {
-        let mut clocks = self.2.write().unwrap_or_else(PoisonError::into_inner);
+        let mut clocks = self.1.write().unwrap_or_else(PoisonError::into_inner);
         clocks.insert(member, (at_ms, time_ms));
     }
 
     /// The last such pair of each member.
     pub fn clocks(&self) -> Vec<(u64, u64)> {
-        let clocks = self.2.read().unwrap_or_else(PoisonError::into_inner);
+        let clocks = self.1.read().unwrap_or_else(PoisonError::into_inner);
         clocks.values().copied().collect()
     }
 
     /// Sets the history ID of this member's data. Members of different histories do not connect. 0 is unknown.
     pub fn set_history(&self, history: u64) {
-        self.3.store(history, Ordering::Relaxed);
+        self.2.store(history, Ordering::Relaxed);
     }
 
     /// The history ID, if it is known.
     pub fn history(&self) -> Option<u64> {
-        Some(self.3.load(Ordering::Relaxed)).filter(|it| *it != 0)
+        Some(self.2.load(Ordering::Relaxed)).filter(|it| *it != 0)
     }
 
     /// The health of the peers.
     pub fn health(&self) -> &PeerHealth {
-        &self.4
+        &self.3
     }
 
     /// The connection with a member, if there is one.
@@ -138,16 +118,5 @@ mod tests {
         connections.set(MemberId(2), Some(etcd));
         connections.set(MemberId(2), None);
         assert_eq!(woken.0.load(Ordering::Relaxed), 2);
-    }
-
-    #[test]
-    fn capabilities_follow_the_newest_stream_and_end_with_the_connection() {
-        let (connections, member) = (Connections::default(), MemberId(1));
-        let supports = || connections.supports(member, Capability::ReadLease);
-        assert!(!connections.announce(member, Capabilities::own()) && supports());
-        assert!(connections.announce(member, Capabilities::default()) && !supports());
-        assert!(connections.announce(member, Capabilities::own()) && supports());
-        connections.set(member, None);
-        assert!(!supports());
     }
 }

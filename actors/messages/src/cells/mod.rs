@@ -17,11 +17,10 @@
 //! | [`peer_health`], a part of it | the same connections | leadership, handlers |
 //!
 //! Only a [`writer::Writer`] changes a cell of the status.
-//! A [`moment`] is a part of such a cell, or one by itself. [`capabilities`] are a part of the connections.
+//! A [`moment`] is a part of such a cell, or one by itself.
 //! A [`key_set`] and the [`history_holds`] are parts of [`watch_demand`].
 
 pub mod apply_load;
-pub mod capabilities;
 pub mod connections;
 pub mod disk_status;
 pub mod history_holds;

@@ -7,19 +7,18 @@
 //! never repeated. They fail one election timeout after the new term's first entry.
 //!
 //! On the wire, a bound proposal has its term in both `term` and `log_term`. The addressee may restart as another
-//! program before it arrives. Earlier releases refuse a proposal with a term, and etcd ignores one of an old term.
+//! program before it arrives. etcd ignores one of an old term.
 
 use super::Core;
 use raft::eraftpb::{Message, MessageType};
-use rusd_messages::cells::capabilities::{Capabilities, Capability};
 use rusd_messages::{Index, MemberId, Term};
 use std::collections::BTreeMap;
 
 /// See the module.
 #[derive(Default)]
 pub(super) struct CarryOver {
-    /// What each member announced when it last connected. It outlasts the connection to a leader that dies.
-    peers: BTreeMap<MemberId, Capabilities>,
+    /// Whether each member ran rusd when it last connected. It outlasts the connection to a leader that dies.
+    peers: BTreeMap<MemberId, bool>,
     /// The bound proposals of earlier terms have been submitted again.
     term: Term,
     doubt: Option<Doubt>,
@@ -40,26 +39,23 @@ pub(super) fn is_bound(message: &Message) -> bool {
 }
 
 impl Core {
-    /// Records the capabilities that a member has announced on a new connection.
-    pub fn peer_announced(&mut self, member: MemberId, capabilities: Capabilities) {
+    /// Records whether a member runs rusd, on a new connection.
+    pub fn peer_announced(&mut self, member: MemberId, is_rusd: bool) {
         let peers = &mut self.carry_over.peers;
         peers.retain(|peer, _| self.gate.knows(*peer));
-        peers.insert(member, capabilities);
+        peers.insert(member, is_rusd);
     }
 
-    pub(super) fn supports(&self, member: MemberId, capability: Capability) -> bool {
-        let announced = self.carry_over.peers.get(&member);
-        announced.is_some_and(|it| it.contains(capability))
+    pub(super) fn is_rusd(&self, member: MemberId) -> bool {
+        self.carry_over.peers.get(&member) == Some(&true)
     }
 
-    /// Whether the leader understands bound proposals, and no member is known not to.
+    /// Whether the leader runs rusd, and no member is known to run etcd.
     pub(super) fn binds_proposals(&self) -> bool {
-        let binds = |peer: MemberId| self.supports(peer, Capability::BoundProposals);
+        let binds = |peer: MemberId| self.is_rusd(peer);
         let mut peers = self.carry_over.peers.iter();
         (self.gate.leads() || self.gate.standing().leader.is_some_and(binds))
-            && peers.all(|(peer, it)| {
-                it.contains(Capability::BoundProposals) || !self.gate.knows(*peer)
-            })
+            && peers.all(|(peer, is_rusd)| *is_rusd || !self.gate.knows(*peer))
     }
 
     /// Call it after entries were handed to the state machine. True if proposals are to be submitted again.

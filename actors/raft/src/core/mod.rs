@@ -70,7 +70,6 @@ use raft::Storage;
 use raft::eraftpb::Message;
 use read_lease::ReadLease;
 use reads::Reads;
-use rusd_messages::cells::capabilities::Capability;
 use rusd_messages::lineage::Lineage;
 use rusd_messages::mvcc::Apply;
 use rusd_messages::raft::{
@@ -398,10 +397,10 @@ impl Core {
     /// Takes what has happened to the connections with a member, or to the snapshot for it.
     pub fn peer_event(&mut self, member: MemberId, event: PeerEvent) {
         match event {
-            PeerEvent::Connected(announced) => {
+            PeerEvent::Connected { is_rusd } => {
                 self.connection(member, true);
-                self.peer_announced(member, announced);
-                self.peer_supports_read_lease(member, announced.contains(Capability::ReadLease));
+                self.peer_announced(member, is_rusd);
+                self.peer_supports_read_lease(member, is_rusd);
             }
             PeerEvent::Disconnected => self.connection(member, false),
             PeerEvent::Unreachable => self.unreachable(member),

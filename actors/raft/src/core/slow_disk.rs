@@ -9,7 +9,6 @@ use super::Core;
 use crate::gate::receipt_for;
 use crate::log::ReadyNumber;
 use raft::eraftpb::{Message, MessageType};
-use rusd_messages::cells::capabilities::Capability;
 use rusd_messages::{Index, MemberId};
 use rusd_proto::EtcdError;
 
@@ -89,7 +88,7 @@ impl Core {
 
     /// Adds to `now` what the leader may learn of `held` before the sync: rejections, and a receipt.
     pub(super) fn answer_early(&self, held: &mut Vec<Message>, now: &mut Vec<Message>) {
-        let is_understood = |it: &Message| self.supports(MemberId(it.to), Capability::Receipts);
+        let is_understood = |it: &Message| self.is_rusd(MemberId(it.to));
         if self.is_backlogged() {
             return;
         }

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use disk::SharedDisk;
 use goldenscript::{Argument, Command, Context, Runner};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
-use rusd_messages::cells::capabilities::Capabilities;
 use rusd_messages::leadership::LeaderCommand;
 use rusd_messages::mvcc::{Apply, EntryKind};
 use rusd_messages::raft::{EnginePersisted, Propose, ReadIndex, TransferLeader};
@@ -481,10 +480,10 @@ impl World {
                 .core()
                 .connection_refused(MemberId(member(args.next_pos().unwrap()))),
             kind @ ("capable" | "incapable") => {
-                let announced = (kind == "capable").then(Capabilities::own);
+                let announced = kind == "capable";
                 for name in std::iter::from_fn(|| args.next_pos()) {
                     self.core()
-                        .peer_announced(MemberId(member(name)), announced.unwrap_or_default());
+                        .peer_announced(MemberId(member(name)), announced);
                 }
             }
             "resign" => {

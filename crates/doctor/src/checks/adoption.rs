@@ -59,9 +59,7 @@ fn range(version: &str) -> Option<String> {
 /// The likely and the largest size of a rusd member's data in etcd's format.
 fn sizes_in_etcd(member: &Member) -> Option<(u64, u64)> {
     let metrics = member.metrics().filter(|_| member.kind() == Some("rusd"))?;
-    // Release 2ff4538 exports only the number of live keys.
-    let records = metrics.value(RECORDS_METRIC);
-    let records = records.or_else(|| metrics.value("etcd_debugging_mvcc_keys_total"))? as u64;
+    let records = metrics.value(RECORDS_METRIC)? as u64;
     let size = u64::try_from(member.status()?.db_size).ok()?;
     Some((
         etcd_size::estimate(size, records),

@@ -63,12 +63,6 @@ pub fn differences(cluster: &Observed<'_>, found: &mut Findings) {
             "Give all members the same --backup-retention.",
         );
     }
-    let older = names(members().filter(|it| has_backup(it) && value(it, URL).is_none()));
-    if !older.is_empty() && members().any(|it| value(it, URL).is_some()) {
-        let message = format!("--backup-url and --backup-retention are unknown on {older}.");
-        let remedy = "Finish the upgrade. Until then, each older member applies its own retention.";
-        found.add(Level::Unchecked, message, remedy);
-    }
 }
 
 pub(crate) fn shared_disk(cluster: &Observed<'_>, found: &mut Findings) {

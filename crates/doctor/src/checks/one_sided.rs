@@ -17,12 +17,9 @@ fn unable<'a>(cluster: &'a Observed<'_>, target: &Member) -> Vec<&'a Member> {
     cluster.members.iter().filter(fails).collect()
 }
 
-/// Whether the member runs a program that confirms its callers. etcd and release 1.0.0 do not.
+/// Whether the member runs a program that confirms its callers. etcd does not.
 fn calls_back(member: &Member) -> bool {
     member.kind() == Some("rusd")
-        && !member
-            .rusd_version()
-            .is_some_and(|it| it.starts_with("1.0."))
 }
 
 /// Whether every member is known to run a release that admits a member without a call back.
@@ -31,14 +28,6 @@ fn admits(cluster: &Observed<'_>) -> bool {
         .members
         .iter()
         .all(|it| cluster.details(it).is_some_and(|it| it.knows_admission))
-}
-
-fn is_older(cluster: &Observed<'_>, member: &Member) -> bool {
-    member.kind().is_some()
-        && (!calls_back(member)
-            || cluster
-                .details(member)
-                .is_some_and(|it| !it.knows_admission))
 }
 
 /// Whether two members can exchange Raft messages. Between members of this release, one side's connection is enough.
@@ -80,7 +69,7 @@ pub(super) fn hinders_handover(cluster: &Observed<'_>, member: &Member) -> Optio
 }
 
 pub(super) fn links(cluster: &Observed<'_>, found: &mut Findings) {
-    let migrates = cluster.members.iter().any(|it| is_older(cluster, it));
+    let migrates = cluster.members.iter().any(|it| it.kind() == Some("etcd"));
     let measured = cluster
         .members
         .iter()
@@ -102,8 +91,8 @@ pub(super) fn links(cluster: &Observed<'_>, found: &mut Findings) {
         let unable = names(unable);
         let (effect, advice) = match migrates {
             true => (
-                "Beside etcd or an older release, rusd may refuse it after a restart.",
-                "Do that before you migrate or upgrade.",
+                "Beside etcd, rusd may refuse it after a restart.",
+                "Do that before you migrate.",
             ),
             false => (
                 "After a restart, it waits until a quorum of the others admits it. That link carries no snapshot and \

@@ -15,8 +15,7 @@ const INDEX_PERCENT: f64 = 80.0;
 const ERRORS_PERCENT: u64 = 10;
 const ERRORS_MIN: u64 = 5;
 
-const REVEAL: &str =
-    "Log in with the root role, serve /metrics on the client URL, and upgrade an older rusd.";
+const REVEAL: &str = "Log in with the root role, and serve /metrics on the client URL.";
 
 fn recent<'a>(cluster: &'a Observed<'_>, member: &Member) -> Option<&'a Counts> {
     cluster.details(member)?.recent.as_ref()

@@ -92,7 +92,7 @@ pub fn disk_space(cluster: &Observed<'_>, found: &mut Findings) {
         found.add(
             Level::Unchecked,
             format!("The free disk space of {} is unknown.", names(unknown)),
-            "Make /metrics available on the member's client URL, and upgrade an older rusd.",
+            "Make /metrics available on the member's client URL.",
         );
     }
     if let Some(least) = least {

@@ -588,7 +588,6 @@ fn backup_settings_are_compared_between_members() {
         ("other 1", Warning, "--backup-url is missing on m2"),
         ("age_seconds 1,url_fingerprint 8", Warning, "differ in --backup-url"),
         ("age_seconds 1,url_fingerprint 7,retention_seconds 90", Warning, "1m30s on m2"),
-        ("age_seconds 1", Unchecked, "unknown on m2"),
     ] {
         let mut cluster = healthy(2);
         for (id, figures) in [(1, usual), (2, figures)] {

@@ -9,7 +9,6 @@
 pub mod history;
 pub mod quota;
 pub mod rate;
-mod support;
 mod validate;
 
 use std::collections::BTreeMap;
@@ -29,7 +28,6 @@ use rusd_storage::engine::{Engine, Tree, WriteBatch};
 
 use crate::error::StateError;
 
-pub use support::Support;
 pub use validate::validate;
 
 /// The key of the `rusdpb.PolicyRecord` in the auth tree. It is absent while there is no policy.
@@ -106,15 +104,6 @@ impl Policies {
     /// The bound on the history of a quota's prefix. 0 means none.
     pub fn max_history_bytes(&self, prefix: &[u8]) -> u64 {
         self.history_bounds.get(prefix).copied().unwrap_or(0)
-    }
-
-    /// What a member must support to store and enforce these policies.
-    pub fn needs(&self) -> Support {
-        match (self.is_empty(), self.history_bounds.is_empty()) {
-            (true, _) => Support::Nothing,
-            (false, true) => Support::Policies,
-            (false, false) => Support::HistoryBounds,
-        }
     }
 
     /// The position of a prefix's quota, or else where it would be inserted.

@@ -2,7 +2,7 @@
 //!
 //! | cluster | a member without room | writes that add data |
 //! |---|---|---|
-//! | one member, or one with etcd or rusd 1.0.0 | raises NOSPACE | are refused by the alarm |
+//! | one member, or one with etcd | raises NOSPACE | are refused by the alarm |
 //! | a quorum has room | pauses its log | continue on the others |
 //! | only a quorum with full members exists | appends into its reserve | are refused by every member |
 
@@ -24,7 +24,7 @@ const REFUSED_SNAPSHOT_MS: u64 = 45_000;
 /// What this member knows of the others.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Peers {
-    /// There are other members, and none is known to be etcd or rusd 1.0.0.
+    /// There are other members, and none is known to be etcd.
     pub all_report: bool,
     /// This member votes.
     pub is_voter: bool,

@@ -9,7 +9,6 @@ use http::{Method, StatusCode};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use rusd_messages::MemberId;
-use rusd_messages::cells::capabilities::Capability;
 use rusd_messages::peers::LeaderQuestion;
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::LeaseTimeToLiveResponse;
@@ -56,10 +55,7 @@ impl Link {
         let is_broken = self.is_broken.load(Ordering::Relaxed);
         if self.queue.is_closed()
             && (!is_broken || self.opened.elapsed() >= PING_INTERVAL)
-            && peers
-                .shared()
-                .connections
-                .supports(self.leader, Capability::LeaseBatches)
+            && peers.shared().connections.is_rusd(self.leader)
         {
             // More than the questions that have a place.
             let queue_max = 4 * peers.shared().budget.clients.renewals;

@@ -35,7 +35,7 @@ impl Remote {
     pub(super) async fn read(
         self: Arc<Self>,
         (kind, window): (Kind, Option<Window>),
-        (process, support): (Incarnation, rusd_state::policy::Support),
+        (process, is_rusd): (Incarnation, bool),
         mut body: hyper::body::Incoming,
         mut driver: Driver,
     ) -> Result<std::convert::Infallible, StreamEnd> {
@@ -54,9 +54,8 @@ impl Remote {
                 .map_err(|_| StreamEnd::Silent)?
                 .ok_or(StreamEnd::Ended)??;
             let admitted = self
-                .modes
                 .policies
-                .admits(support)
+                .admits(is_rusd)
                 .and(self.vetted.check(process));
             admitted.map_err(|refusal| StreamEnd::Excluded(refusal.body))?;
             incoming.push(frame.data_ref().map_or(&[], |data| data));

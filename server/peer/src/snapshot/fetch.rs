@@ -1,6 +1,6 @@
 //! The state of another member is fetched, page by page, and staged in a fresh engine.
 
-use super::{LINEAGE_PATH, PAGE_PATH, PAGE_TIMEOUT, UNKNOWN_PATH, Wanted};
+use super::{LINEAGE_PATH, PAGE_PATH, PAGE_TIMEOUT, Wanted};
 use crate::dial::{self, Connection, DialError};
 use crate::handshake::Identity;
 use bytes::Bytes;
@@ -200,12 +200,13 @@ impl Source {
             .await
     }
 
-    /// The source's lineage, which is empty for an earlier release. It covers a state that was pinned before.
+    /// The source's lineage. It covers a state that was pinned before.
     pub(super) async fn lineage(&mut self) -> Result<Lineage, FetchError> {
-        match self.request(Method::GET, LINEAGE_PATH, Bytes::new()).await {
-            Err(FetchError::Refused { body, .. }) if body == UNKNOWN_PATH => Ok(Lineage::default()),
-            body => read_page(&body?),
-        }
+        read_page(
+            &self
+                .request(Method::GET, LINEAGE_PATH, Bytes::new())
+                .await?,
+        )
     }
 
     async fn request(

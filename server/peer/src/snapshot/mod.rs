@@ -52,7 +52,8 @@ pub const PAGE_PATH: &str = "/rusd/snapshot";
 
 /// Where the terms and admissions that belong to a snapshot are asked for.
 pub(super) const LINEAGE_PATH: &str = "/rusd/lineage";
-/// The response of an earlier release to that request.
+
+/// The response of etcd and rusd to a path that they lack.
 pub(super) const UNKNOWN_PATH: &str = "404 page not found";
 
 /// How long a page may take.
@@ -67,7 +68,7 @@ struct Wanted {
     /// What the page before has said; None for the first.
     #[prost(message, optional, tag = "2")]
     cursor: Option<Cursor>,
-    /// The format of an engine's file that the receiver takes instead of records. Release d290ad7 ignores it.
+    /// The format of an engine's file that the receiver takes instead of records.
     #[prost(string, tag = "3")]
     file_format: String,
     /// Where the page begins in that file.

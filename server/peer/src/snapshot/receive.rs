@@ -224,7 +224,7 @@ impl Incoming {
         let origin = Origin {
             release: release
                 .ok_or_else(|| FetchError::Unfit("its sender is not connected".to_owned()))?,
-            modes: Some(peers.modes().modes()),
+            modes: Some(peers.modes()),
             v2_store: message.snapshot.unwrap_or_default().data,
             learners: told.conf_state.clone().unwrap_or_default().learners,
         };

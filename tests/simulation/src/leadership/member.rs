@@ -11,7 +11,6 @@ use rusd_leadership::health::Facts;
 use rusd_leadership::priority::{self, Priorities, PriorityConfig};
 use rusd_lease::LeaseConfig;
 use rusd_lease::timer::LeaseTimer;
-use rusd_messages::cells::capabilities::Capabilities;
 use rusd_messages::health::Report;
 use rusd_messages::leadership::{LeaderCommand, Notice};
 use rusd_messages::lease::{LeaseChange, LeaseTimes};
@@ -111,7 +110,7 @@ impl Member {
             .collect();
         for peer in &peers {
             raft.connection(*peer, !world.has(Bug::FixedElectionTimeout));
-            raft.peer_announced(*peer, Capabilities::own());
+            raft.peer_announced(*peer, true);
         }
         let config = PriorityConfig {
             member: id(at),

@@ -5,16 +5,12 @@ use crate::host::Host;
 use crate::planted::Planted;
 use raft::eraftpb::MessageType;
 use rusd_messages::Index;
-use rusd_messages::cells::capabilities::Capabilities;
 use rusd_messages::mvcc::{CommittedEntry, EntryKind};
 use rusd_raft::PeerMessage;
 
-/// What a new process announces. Some announce nothing, as an earlier release does.
-pub(super) fn draw_capabilities(host: &mut Host) -> Capabilities {
-    match host.random.percent(92) {
-        true => Capabilities::own(),
-        false => Capabilities::default(),
-    }
+/// Whether a new process announces rusd. Some do not, as etcd.
+pub(super) fn draw_is_rusd(host: &mut Host) -> bool {
+    host.random.percent(92)
 }
 
 /// Sees each message that arrives.

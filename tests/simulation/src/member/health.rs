@@ -8,7 +8,6 @@ use crate::network::{Party, number};
 use raft::eraftpb::MessageType;
 use rusd_leadership::health::{Facts, Move};
 use rusd_leadership::priority::PriorityConfig;
-use rusd_messages::cells::capabilities::Capability;
 use rusd_messages::health::Report;
 use rusd_messages::{MemberId, Term};
 use rusd_proto::etcdserverpb::AlarmType;
@@ -105,8 +104,7 @@ impl Process {
 
     fn exchanges_reports(&self, peer: MemberId) -> bool {
         let ends = [self.identity, self.peers.connected[&peer].peer];
-        ends.iter()
-            .all(|it| it.capabilities.contains(Capability::Health))
+        ends.iter().all(|it| it.is_rusd)
     }
 
     fn health_facts(&self, now_ms: u64) -> Facts {

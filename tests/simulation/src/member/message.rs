@@ -5,7 +5,6 @@ use super::stalls::Stall;
 use crate::engine::VirtualEngine;
 use crate::network::Party;
 use rusd_consistency::Check;
-use rusd_messages::cells::capabilities::Capabilities;
 use rusd_messages::compactor::{CompactStepped, CompactionPending, RevisionAdvanced};
 use rusd_messages::consistency::Collected;
 use rusd_messages::health::Report;
@@ -50,7 +49,7 @@ pub enum Message {
     Step((MemberId, Incarnation), Box<PeerMessage>),
     Sighting(Box<Sighting>, Reply<Judgement>),
     Connection(MemberId, bool),
-    Announced(MemberId, Capabilities),
+    Announced(MemberId, bool),
     Refused(MemberId),
     Unreachable(MemberId),
     Verdict(PeerVerdict),
@@ -113,7 +112,7 @@ impl Message {
             }
             Self::Resign(term) => format!("resign in term {term}"),
             Self::Successors(members) => format!("successors {members:?}"),
-            Self::Announced(member, capabilities) => format!("{member} announces [{capabilities}]"),
+            Self::Announced(member, is_rusd) => format!("{member} runs rusd: {is_rusd}"),
             Self::Refused(member) => format!("refused by {member}"),
             Self::Connection(member, stands) => format!("connected with {member}: {stands}"),
             Self::Unreachable(member) => format!("{member} is unreachable"),

@@ -111,7 +111,7 @@ impl Process {
         let identity = Identity {
             member: disks.id,
             incarnation: disks.incarnation,
-            capabilities: extensions::draw_capabilities(host),
+            is_rusd: extensions::draw_is_rusd(host),
         };
         let (live_leases, demand, status) =
             (Arc::default(), Arc::default(), MemberStatus::default());

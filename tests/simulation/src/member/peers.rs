@@ -8,7 +8,6 @@ use crate::network::{Party, number};
 use crate::planted::Planted;
 use crate::vetting;
 use raft::eraftpb::{Entry, MessageType};
-use rusd_messages::cells::capabilities::Capabilities;
 use rusd_messages::peers::SendSnapshot;
 use rusd_messages::{Index, MemberId, Published, Term};
 use rusd_proto::Incarnation;
@@ -24,7 +23,7 @@ const LAST_WORDS_MS: u64 = 1_000;
 pub struct Identity {
     pub member: MemberId,
     pub incarnation: Incarnation,
-    pub capabilities: Capabilities,
+    pub is_rusd: bool,
 }
 
 /// The headers of a request or a response.
@@ -120,7 +119,7 @@ impl Process {
         host.send(
             Party::Peers,
             Party::Raft,
-            Message::Announced(member, peer.capabilities),
+            Message::Announced(member, peer.is_rusd),
         );
         self.wake_monitor(host);
     }

@@ -111,7 +111,7 @@ impl Process {
                 core.connection(member, stands);
                 core.peer_supports_read_lease(member, stands);
             }
-            Message::Announced(member, capabilities) => core.peer_announced(member, capabilities),
+            Message::Announced(member, is_rusd) => core.peer_announced(member, is_rusd),
             Message::Refused(member) => core.connection_refused(member),
             Message::Unreachable(member) => core.unreachable(member),
             Message::Ruling(ruling) => core.ruled(ruling),

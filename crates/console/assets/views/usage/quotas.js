@@ -1,6 +1,6 @@
 // Quotas with their headroom, and rate limits.
 
-import { Code, call, hasCode } from "../../client/http.js";
+import { call } from "../../client/http.js";
 import { sourceOf } from "../../client/members.js";
 import { fromBase64, label, shortKey } from "../../lib/bytes.js";
 import { h } from "../../lib/dom.js";
@@ -62,17 +62,9 @@ const limitTable = (limits, member) =>
     limits,
   );
 
-/**
- * Empty if the member runs release 2ff4538.
- * @param {AbortSignal} signal
- */
+/** @param {AbortSignal} signal */
 async function listHistories(signal) {
-  try {
-    return (await call("rusd/history/quota/list", { serializable: true }, signal)).quotas ?? [];
-  } catch (error) {
-    if (hasCode(error, Code.unimplemented)) return [];
-    throw error;
-  }
+  return (await call("rusd/history/quota/list", { serializable: true }, signal)).quotas ?? [];
 }
 
 /** @param {AbortSignal} signal */

@@ -35,15 +35,10 @@ fn beside_etcd_a_one_sided_link_forbids_a_restart_of_rusd_and_blocks_a_migration
 
 #[test]
 fn a_failed_dial_counts_while_the_streams_hold() {
-    for (version, level) in [("1.2.0", Warning), ("1.1.0", Blocker), ("1.0.0", Blocker)] {
-        let mut cluster = healthy(3);
-        add_metric(
-            &mut cluster,
-            1,
-            &format!("rusd_build_info{{version=\"{version}\"}} 1"),
-        );
+    for (kind, level) in [("rusd", Warning), (ETCD, Blocker)] {
+        let cluster = of_kinds(&[kind, "rusd", "rusd"]);
         let mut details = details(&cluster);
-        let admits = version == "1.2.0";
+        let admits = kind == "rusd";
         details
             .values_mut()
             .for_each(|it| it.knows_admission = admits);

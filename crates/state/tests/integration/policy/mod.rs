@@ -293,13 +293,12 @@ fn a_history_bound_only_adds_bytes_that_release_2ff4538_skips() {
         node.apply_data(EntryKind::Request, data.into()).unwrap();
         node.flush();
         node.restart();
-        let record = node.engine.get(b"apolicies").unwrap().unwrap().to_vec();
-        (record, node.machine.policy_view().load().needs())
+        node.engine.get(b"apolicies").unwrap().unwrap().to_vec()
     };
     assert_eq!(history::entry(9), b"\x88\xe2\x09\x09");
     let record = b"\x0a\x06\x0a\x02/a\x18\x03\x1a\x01\x09";
-    assert_eq!(set(9), (record.to_vec(), policy::Support::HistoryBounds));
-    assert_eq!(set(0), (record[..8].to_vec(), policy::Support::Policies));
+    assert_eq!(set(9), record.to_vec());
+    assert_eq!(set(0), record[..8].to_vec());
 }
 
 #[test]

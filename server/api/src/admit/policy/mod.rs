@@ -16,7 +16,7 @@ use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::{RequestHeader, ResponseHeader};
 use rusd_proto::rusdpb::policy_change::Kind;
 use rusd_proto::rusdpb::{self as pb, PolicyChange};
-use rusd_state::policy::{self, PolicyView, Support, history, quota};
+use rusd_state::policy::{self, PolicyView, history, quota};
 use rusd_storage::{KeyRange, ReadAt};
 
 impl Api {
@@ -199,12 +199,8 @@ impl Api {
         self.catch_up_unless(false).await?;
         let (auth, consensus) = (Authorizer::of(&self.context), Consensus::of(&self.context));
         let who = auth.authorize(caller, |may| may.root()).await?;
-        let needed = match kind {
-            Kind::SetQuota(_) if max_history_bytes != 0 => Support::HistoryBounds,
-            Kind::SetQuota(_) | Kind::SetLimit(_) => Support::Policies,
-            Kind::DeleteQuota(_) | Kind::DeleteLimit(_) => Support::Nothing,
-        };
-        let members = self.members_that_support(needed)?;
+        let is_deletion = matches!(kind, Kind::DeleteQuota(_) | Kind::DeleteLimit(_));
+        let members = self.members_that_allow(is_deletion)?;
         let kind = Some(kind);
         let (mut request, mut extension) = policy::entry(PolicyChange { kind, members });
         extension.extend(history::entry(max_history_bytes));

@@ -3,97 +3,66 @@
 use crate::Api;
 use crate::services::cluster::Cluster;
 use rusd_messages::MemberId;
-use rusd_messages::cells::capabilities::Capability;
 use rusd_proto::{Code, EtcdError};
-use rusd_state::policy::{self, Support};
+use rusd_state::policy;
 
-/// What is known of another member's program.
-#[derive(Clone, Copy, Debug)]
-enum Program {
-    Etcd,
-    Rusd(Support),
-    /// It is not connected. Its last start may have stated its support.
-    Absent(Option<Support>),
-}
-
-impl Program {
-    /// Why it prevents a change, and the remedy. The peers already refuse a member that lacks `in_force`.
-    fn obstacle(self, needed: Support, in_force: Support) -> Option<&'static str> {
-        match self {
-            _ if needed == Support::Nothing => None,
-            Self::Rusd(has) | Self::Absent(Some(has)) if has >= needed => None,
-            Self::Absent(_) if in_force >= needed => None,
-            Self::Absent(_) => {
-                Some("is not connected, and its support is unknown: start it or remove it")
-            }
-            Self::Etcd => Some("runs etcd: replace it with rusd"),
-            Self::Rusd(Support::Nothing) => Some("runs an early rusd 0.1.0: upgrade it"),
-            Self::Rusd(_) => Some("runs rusd 0.1.0: upgrade it"),
+/// Why a member prevents a new policy, and the remedy. `is_etcd` is None unless it is connected.
+/// While there are policies, the peers already refuse etcd.
+fn obstacle(
+    is_etcd: Option<bool>,
+    last_ran_rusd: bool,
+    has_policies: bool,
+) -> Option<&'static str> {
+    match is_etcd {
+        Some(true) => Some("runs etcd: replace it with rusd"),
+        None if !last_ran_rusd && !has_policies => {
+            Some("is not connected, and its support is unknown: start it or remove it")
         }
+        _ => None,
     }
 }
 
 impl Api {
-    /// The IDs of all members, unless one of them prevents the change.
-    pub(super) fn members_that_support(&self, needed: Support) -> Result<Vec<u64>, EtcdError> {
+    /// The IDs of all members, unless one of them prevents the change. None prevents a deletion.
+    pub(super) fn members_that_allow(&self, is_deletion: bool) -> Result<Vec<u64>, EtcdError> {
         let cluster = Cluster::of(&self.context);
         let (own, members) = (cluster.consensus().member(), cluster.members());
-        let in_force = self.policies.meters().policies.needs();
-        for member in members.iter().filter(|it| it.id != own.0) {
+        let has_policies = !self.policies.meters().policies.is_empty();
+        let published = cluster.published().load();
+        for member in members.iter().filter(|it| it.id != own.0 && !is_deletion) {
             let id = MemberId(member.id);
-            if let Some(reason) = self.program_of(id).obstacle(needed, in_force) {
-                let what = match needed {
-                    Support::HistoryBounds => "bounds on history",
-                    _ => "quotas and limits",
-                };
+            let (is_etcd, ran_rusd) = (
+                cluster.connections().is_etcd(id),
+                published.incarnations.contains_key(&id),
+            );
+            if let Some(reason) = obstacle(is_etcd, ran_rusd, has_policies) {
                 let name = member.name.escape_default();
                 let text = format!(
-                    "{what} need the support of every member, and member {id} (\"{name}\") {reason}"
+                    "quotas and limits need the support of every member, and member {id} (\"{name}\") {reason}"
                 );
                 return Err(policy::error(Code::FailedPrecondition, &text));
             }
         }
         Ok(members.iter().map(|member| member.id).collect())
     }
-
-    fn program_of(&self, id: MemberId) -> Program {
-        let connections = Cluster::of(&self.context).connections();
-        // Read first: a connection that ends in between then counts as absent, not as an old release.
-        let [has_policies, has_bounds] = [Capability::Policies, Capability::HistoryBounds]
-            .map(|it| connections.supports(id, it));
-        match connections.is_etcd(id) {
-            Some(true) => Program::Etcd,
-            Some(false) => Program::Rusd(Support::announced(has_policies, has_bounds)),
-            None => {
-                let last_start = self.context.published.load().incarnations.get(&id).copied();
-                Program::Absent(last_start.and_then(Support::stated_by))
-            }
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Program::{Absent, Etcd, Rusd};
-    use super::Support::{HistoryBounds, Nothing, Policies};
-
     #[test]
     fn only_a_member_that_may_be_shut_out_prevents_a_change() {
-        for (program, needed, in_force, is_allowed) in [
-            (Etcd, Nothing, Policies, true),
-            (Etcd, Policies, Policies, false),
-            (Rusd(Policies), Policies, Nothing, true),
-            (Rusd(Policies), HistoryBounds, Policies, false),
-            (Absent(Some(HistoryBounds)), HistoryBounds, Nothing, true),
-            (Absent(None), Policies, Nothing, false),
-            (Absent(None), Policies, Policies, true),
-            (Absent(None), HistoryBounds, Policies, false),
+        for (is_etcd, last_ran_rusd, has_policies, is_allowed) in [
+            (Some(true), true, true, false),
+            (Some(false), false, false, true),
+            (None, true, false, true),
+            (None, false, false, false),
+            (None, false, true, true),
         ] {
-            let obstacle = program.obstacle(needed, in_force);
+            let obstacle = super::obstacle(is_etcd, last_ran_rusd, has_policies);
             assert_eq!(
                 obstacle.is_none(),
                 is_allowed,
-                "{program:?} {needed:?} {in_force:?}"
+                "{is_etcd:?} {last_ran_rusd} {has_policies}"
             );
         }
     }

@@ -12,7 +12,6 @@ use rusd_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use rusd_proto::etcdserverpb::{self as pb, request_op::Request};
 use rusd_proto::request::ROOT;
 use rusd_proto::{Code, EtcdError};
-use rusd_state::policy::Support;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -144,9 +143,6 @@ impl Agent {
             .members
             .iter()
             .filter(|it| it.id != own.0)
-            .all(|member| {
-                let start = published.incarnations.get(&MemberId(member.id));
-                !cluster.is_etcd(member) && start.is_none_or(|it| Support::puts_adopted_keys(*it))
-            })
+            .all(|member| !cluster.is_etcd(member))
     }
 }

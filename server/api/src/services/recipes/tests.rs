@@ -8,7 +8,6 @@ use rusd_messages::{Index, MemberId, Published, Term, Writer};
 use rusd_proto::Incarnation;
 use rusd_proto::v3electionpb::CampaignRequest;
 use rusd_proto::v3lockpb::LockRequest;
-use rusd_state::policy::Support;
 use rusd_state::{Entry, EntryKind};
 use std::cell::Cell;
 use std::time::Duration;
@@ -160,7 +159,7 @@ async fn contest(test: impl AsyncFn(&Member)) {
             }
         };
         let client = async {
-            member.set_peer(Some(Support::own_mark(0)));
+            member.set_peer(Some(1));
             for id in [1, 2] {
                 member
                     .api
@@ -212,17 +211,9 @@ async fn a_long_fault_fails_the_waiter_and_its_key_is_deleted_meanwhile() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_clean_up_is_repeated_unless_a_member_runs_etcd_or_an_older_release() {
-    let (own, older) = (
-        Some(Support::own_mark(0)),
-        Some(Support::HistoryBounds.mark(0)),
-    );
-    for (before, after, stays) in [
-        (own, own, false),
-        (older, older, true),
-        (None, None, true),
-        (own, older, true),
-    ] {
+async fn a_clean_up_is_repeated_unless_a_member_runs_etcd() {
+    let own = Some(1);
+    for (before, after, stays) in [(own, own, false), (None, None, true), (own, None, true)] {
         contest(async |member| {
             member.set_peer(before);
             member.loses_clean_ups.set(true);
