@@ -18,66 +18,19 @@ use std::pin::{Pin, pin};
 use std::task::{Context as TaskContext, Poll, ready};
 use std::time::{Duration, Instant};
 
-/// A call of etcd's services or of rusd's own.
-pub(super) trait Method: Copy {
-    /// `/service/method`.
-    fn path(self) -> &'static str;
-
-    fn counters(self) -> &'static RpcCounters;
-
-    /// Begins its audit record and its span. After an error the call must not be carried out.
-    fn observe(self, observed: &mut Observed<'_>, asked: &impl Asked) -> Result<(), EtcdError>;
-
-    fn is_served_by_learners(self) -> bool;
-
-    /// Checks the permissions that do not depend on the request.
-    fn authorize(
-        self,
-        auth: Authorizer<'_>,
-        caller: &Caller,
-    ) -> impl Future<Output = Result<(), EtcdError>> + Send;
-}
-
-impl Method for Rpc {
-    fn path(self) -> &'static str {
-        Self::path(self)
-    }
-
-    fn counters(self) -> &'static RpcCounters {
-        RpcCounters::of(self)
-    }
-
-    fn observe(self, observed: &mut Observed<'_>, asked: &impl Asked) -> Result<(), EtcdError> {
-        observed.begin(self, asked)
-    }
-
-    /// The handler of Range rejects the ranges that are not serializable.
-    fn is_served_by_learners(self) -> bool {
-        matches!(self, Self::Status | Self::Range | Self::Snapshot)
-    }
-
-    fn authorize(
-        self,
-        auth: Authorizer<'_>,
-        caller: &Caller,
-    ) -> impl Future<Output = Result<(), EtcdError>> + Send {
-        auth.authorize_call(self, caller)
-    }
-}
-
 impl Api {
     /// Answers a call with one request and one response. `asked` is what the log shows of it if it is slow.
     ///
     /// A frequent call pins `answer` first. Passed by value, it is held twice in a future that is copied for each call.
     pub(super) async fn unary<T: Message + 'static>(
         &self,
-        rpc: impl Method,
+        rpc: Rpc,
         caller: &Caller,
         asked: impl Asked,
         answer: impl Future<Output = Result<T, EtcdError>>,
     ) -> Result<T, EtcdError> {
         let _open = self.count_unary_call();
-        let counters = rpc.counters();
+        let counters = RpcCounters::of(rpc);
         counters.start(&caller.api_version);
         let mut call = Call {
             api: self,
@@ -90,7 +43,7 @@ impl Api {
             ended: false,
         };
         let mut observed = Observed::new(self.context(), caller);
-        let admitted = match rpc.observe(&mut observed, &call.asked) {
+        let admitted = match observed.begin(rpc, &call.asked) {
             Ok(()) => self.lets_in(rpc, caller).await,
             refused => refused,
         };
@@ -158,16 +111,18 @@ impl Api {
         }
     }
 
-    async fn lets_in(&self, rpc: impl Method, caller: &Caller) -> Result<(), EtcdError> {
+    async fn lets_in(&self, rpc: Rpc, caller: &Caller) -> Result<(), EtcdError> {
         if caller.requires_leader && self.context.status.raft.leader().is_none() {
             Box::pin(Consensus::of(&self.context).await_election(caller.deadline)).await;
         }
         self.meets_needs(rpc, caller)?;
-        rpc.authorize(Authorizer::of(&self.context), caller).await
+        Authorizer::of(&self.context)
+            .authorize_call(rpc, caller)
+            .await
     }
 
     /// Whether this member is one that the caller wants an answer from.
-    fn meets_needs(&self, rpc: impl Method, caller: &Caller) -> Result<(), EtcdError> {
+    fn meets_needs(&self, rpc: Rpc, caller: &Caller) -> Result<(), EtcdError> {
         let raft = &self.context.status.raft;
         if raft.is_learner() && !rpc.is_served_by_learners() {
             return Err(EtcdError::LearnerUnsupported);

@@ -4,11 +4,8 @@
 mod calls;
 pub mod core;
 
-pub use calls::AnyRpc;
-
 use self::core::{Core, Facts};
 use super::auth::Authorizer;
-use super::call::Method;
 use super::consensus::{Consensus, refusal};
 use super::observe::observed::Observed;
 use super::{Api, Caller, Rpc};
@@ -170,7 +167,7 @@ impl Api {
 
     /// Whether this member sends a snapshot with a revision, although it does not follow the log.
     pub fn saves_revision(&self, revision: i64) -> bool {
-        self.with_relaying(|_, facts| core::answers_alone(AnyRpc::SNAPSHOT, revision, facts))
+        self.with_relaying(|_, facts| core::answers_alone(Rpc::Snapshot, revision, facts))
     }
 
     /// The peer with the newest state, if that is newer than this member's. It waits for fresh health reports.
@@ -186,10 +183,7 @@ impl Api {
     }
 
     /// Rejects a call whose success would make this member look like a healthy voter.
-    pub fn check_relayed(&self, rpc: AnyRpc, request: Option<&Bytes>) -> Result<(), EtcdError> {
-        let AnyRpc::Etcd(rpc) = rpc else {
-            return Ok(());
-        };
+    pub fn check_relayed(&self, rpc: Rpc, request: Option<&Bytes>) -> Result<(), EtcdError> {
         let linearizable = request
             .filter(|_| rpc == Rpc::Range)
             .and_then(|it| pb::RangeRequest::decode(it.clone()).ok())
@@ -208,24 +202,18 @@ impl Api {
     /// Checks the caller of a call that a relaying peer will answer. Returns its user, which is empty if auth is off.
     pub async fn authorize_for_peer(
         &self,
-        rpc: AnyRpc,
+        rpc: Rpc,
         caller: &Caller,
     ) -> Result<Arc<str>, EtcdError> {
         let auth = Authorizer::of(&self.context);
-        match rpc {
-            AnyRpc::Etcd(rpc) => rpc.authorize(auth, caller).await?,
-            AnyRpc::Own(rpc) => rpc.authorize(auth, caller).await?,
-        }
+        auth.authorize_call(rpc, caller).await?;
         Ok(auth.user_of(caller).unwrap_or_default())
     }
 
     /// Writes the audit record of a local call whose caller a peer has rejected.
-    pub fn audit_denial(&self, rpc: AnyRpc, caller: &Caller, denial: &EtcdError) {
+    pub fn audit_denial(&self, rpc: Rpc, caller: &Caller, denial: &EtcdError) {
         let mut observed = Observed::new(&self.context, caller);
-        let _denied_anyway = match rpc {
-            AnyRpc::Etcd(rpc) => rpc.observe(&mut observed, &()),
-            AnyRpc::Own(rpc) => rpc.observe(&mut observed, &()),
-        };
+        let _denied_anyway = observed.begin(rpc, &());
         observed.end(Err::<&(), _>(denial));
     }
 }

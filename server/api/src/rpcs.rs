@@ -1,4 +1,7 @@
-//! The calls there are, under etcd's names. Metrics, logs and transports all name a call by its [`Rpc`].
+//! The calls of etcd, under its names, and those of [`own`](crate::own).
+//! Metrics, logs and transports all name a call by its [`Rpc`].
+
+use crate::own::own_rpcs;
 
 /// How a call streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +35,7 @@ impl CallType {
 
 macro_rules! rpcs {
     ($($service:ident = $full_name:literal { $($rpc:ident = $name:literal $kind:ident;)* })*) => {
-        /// One of the services that etcd has.
+        /// A gRPC service.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[allow(missing_docs)] // Each is the service of its name.
         pub enum Service {
@@ -47,13 +50,13 @@ macro_rules! rpcs {
                 }
             }
 
-            /// Whether a service of this full name is one of etcd's.
+            /// Whether a service has this full name.
             pub fn exists(full_name: &str) -> bool {
                 matches!(full_name, $($full_name)|*)
             }
         }
 
-        /// One of the calls that etcd has.
+        /// A gRPC call.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[allow(missing_docs)] // Each is the call of its name.
         pub enum Rpc {
@@ -106,76 +109,100 @@ macro_rules! rpcs {
     };
 }
 
-rpcs! {
-    Health = "grpc.health.v1.Health" {
-        HealthCheck = "Check" Unary;
-        HealthList = "List" Unary;
-        HealthWatch = "Watch" ServerStream;
-    }
-    Kv = "etcdserverpb.KV" {
-        Range = "Range" Unary;
-        RangeStream = "RangeStream" ServerStream;
-        Put = "Put" Unary;
-        DeleteRange = "DeleteRange" Unary;
-        Txn = "Txn" Unary;
-        Compact = "Compact" Unary;
-    }
-    Watch = "etcdserverpb.Watch" {
-        Watch = "Watch" BidiStream;
-    }
-    Lease = "etcdserverpb.Lease" {
-        LeaseGrant = "LeaseGrant" Unary;
-        LeaseRevoke = "LeaseRevoke" Unary;
-        LeaseKeepAlive = "LeaseKeepAlive" BidiStream;
-        LeaseTimeToLive = "LeaseTimeToLive" Unary;
-        LeaseLeases = "LeaseLeases" Unary;
-    }
-    Cluster = "etcdserverpb.Cluster" {
-        MemberAdd = "MemberAdd" Unary;
-        MemberRemove = "MemberRemove" Unary;
-        MemberUpdate = "MemberUpdate" Unary;
-        MemberList = "MemberList" Unary;
-        MemberPromote = "MemberPromote" Unary;
-    }
-    Maintenance = "etcdserverpb.Maintenance" {
-        Alarm = "Alarm" Unary;
-        Status = "Status" Unary;
-        Defragment = "Defragment" Unary;
-        Hash = "Hash" Unary;
-        HashKv = "HashKV" Unary;
-        Snapshot = "Snapshot" ServerStream;
-        MoveLeader = "MoveLeader" Unary;
-        Downgrade = "Downgrade" Unary;
-    }
-    Auth = "etcdserverpb.Auth" {
-        AuthEnable = "AuthEnable" Unary;
-        AuthDisable = "AuthDisable" Unary;
-        AuthStatus = "AuthStatus" Unary;
-        Authenticate = "Authenticate" Unary;
-        UserAdd = "UserAdd" Unary;
-        UserGet = "UserGet" Unary;
-        UserList = "UserList" Unary;
-        UserDelete = "UserDelete" Unary;
-        UserChangePassword = "UserChangePassword" Unary;
-        UserGrantRole = "UserGrantRole" Unary;
-        UserRevokeRole = "UserRevokeRole" Unary;
-        RoleAdd = "RoleAdd" Unary;
-        RoleGet = "RoleGet" Unary;
-        RoleList = "RoleList" Unary;
-        RoleDelete = "RoleDelete" Unary;
-        RoleGrantPermission = "RoleGrantPermission" Unary;
-        RoleRevokePermission = "RoleRevokePermission" Unary;
-    }
-    Lock = "v3lockpb.Lock" {
-        Lock = "Lock" Unary;
-        Unlock = "Unlock" Unary;
-    }
-    Election = "v3electionpb.Election" {
-        Campaign = "Campaign" Unary;
-        Proclaim = "Proclaim" Unary;
-        Leader = "Leader" Unary;
-        Observe = "Observe" ServerStream;
-        Resign = "Resign" Unary;
+macro_rules! with_those_of_etcd {
+    ($($service:ident = $full_name:literal, $module:ident::$server:ident {
+        $($rpc:ident = $name:literal, $route:literal,
+            $method:ident as $function:ident: $request:ident -> $response:ident;)*
+    })*) => {
+        rpcs! {
+            Health = "grpc.health.v1.Health" {
+                HealthCheck = "Check" Unary;
+                HealthList = "List" Unary;
+                HealthWatch = "Watch" ServerStream;
+            }
+            Kv = "etcdserverpb.KV" {
+                Range = "Range" Unary;
+                RangeStream = "RangeStream" ServerStream;
+                Put = "Put" Unary;
+                DeleteRange = "DeleteRange" Unary;
+                Txn = "Txn" Unary;
+                Compact = "Compact" Unary;
+            }
+            Watch = "etcdserverpb.Watch" {
+                Watch = "Watch" BidiStream;
+            }
+            Lease = "etcdserverpb.Lease" {
+                LeaseGrant = "LeaseGrant" Unary;
+                LeaseRevoke = "LeaseRevoke" Unary;
+                LeaseKeepAlive = "LeaseKeepAlive" BidiStream;
+                LeaseTimeToLive = "LeaseTimeToLive" Unary;
+                LeaseLeases = "LeaseLeases" Unary;
+            }
+            Cluster = "etcdserverpb.Cluster" {
+                MemberAdd = "MemberAdd" Unary;
+                MemberRemove = "MemberRemove" Unary;
+                MemberUpdate = "MemberUpdate" Unary;
+                MemberList = "MemberList" Unary;
+                MemberPromote = "MemberPromote" Unary;
+            }
+            Maintenance = "etcdserverpb.Maintenance" {
+                Alarm = "Alarm" Unary;
+                Status = "Status" Unary;
+                Defragment = "Defragment" Unary;
+                Hash = "Hash" Unary;
+                HashKv = "HashKV" Unary;
+                Snapshot = "Snapshot" ServerStream;
+                MoveLeader = "MoveLeader" Unary;
+                Downgrade = "Downgrade" Unary;
+            }
+            Auth = "etcdserverpb.Auth" {
+                AuthEnable = "AuthEnable" Unary;
+                AuthDisable = "AuthDisable" Unary;
+                AuthStatus = "AuthStatus" Unary;
+                Authenticate = "Authenticate" Unary;
+                UserAdd = "UserAdd" Unary;
+                UserGet = "UserGet" Unary;
+                UserList = "UserList" Unary;
+                UserDelete = "UserDelete" Unary;
+                UserChangePassword = "UserChangePassword" Unary;
+                UserGrantRole = "UserGrantRole" Unary;
+                UserRevokeRole = "UserRevokeRole" Unary;
+                RoleAdd = "RoleAdd" Unary;
+                RoleGet = "RoleGet" Unary;
+                RoleList = "RoleList" Unary;
+                RoleDelete = "RoleDelete" Unary;
+                RoleGrantPermission = "RoleGrantPermission" Unary;
+                RoleRevokePermission = "RoleRevokePermission" Unary;
+            }
+            Lock = "v3lockpb.Lock" {
+                Lock = "Lock" Unary;
+                Unlock = "Unlock" Unary;
+            }
+            Election = "v3electionpb.Election" {
+                Campaign = "Campaign" Unary;
+                Proclaim = "Proclaim" Unary;
+                Leader = "Leader" Unary;
+                Observe = "Observe" ServerStream;
+                Resign = "Resign" Unary;
+            }
+            $($service = $full_name { $($rpc = $name Unary;)* })*
+        }
+
+        impl Rpc {
+            /// Whether etcd lacks it.
+            pub fn is_own(self) -> bool {
+                matches!(self, $($(Self::$rpc)|*)|*)
+            }
+        }
+    };
+}
+
+own_rpcs!(with_those_of_etcd);
+
+impl Rpc {
+    /// The handler of Range rejects the ranges that are not serializable.
+    pub(crate) fn is_served_by_learners(self) -> bool {
+        matches!(self, Self::Status | Self::Range | Self::Snapshot) || self.is_own()
     }
 }
 

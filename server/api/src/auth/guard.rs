@@ -58,9 +58,12 @@ fn rule_of(rpc: Rpc) -> Option<Rule> {
         | RoleAdd | RoleGet | RoleList | RoleDelete | RoleGrantPermission | RoleRevokePermission => None,
         // Made of other calls, by the same caller.
         Lock | Unlock | Campaign | Proclaim | Leader | Observe | Resign => None,
-        Status | MemberList | LeaseLeases => Some(|may| may.authenticated()),
+        Status | MemberList | LeaseLeases | SessionEnd => Some(|may| may.authenticated()),
         Compact | Defragment | Hash | HashKv | Snapshot | MoveLeader | Downgrade
-        | MemberAdd | MemberRemove | MemberUpdate | MemberPromote => Some(|may| may.root()),
+        | MemberAdd | MemberRemove | MemberUpdate | MemberPromote
+        | BackupNow | DiagnosisExamine | InsightMetrics | InsightDoctor | MembershipResize | MembershipStatus
+        | QuotaSet | QuotaList | QuotaDelete | HistoryQuotaSet | HistoryQuotaList | LimitSet | LimitList | LimitDelete
+        | UsageSizes | UsageActivity | UsageClients => Some(|may| may.root()),
     }
 }
 

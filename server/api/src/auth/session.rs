@@ -2,8 +2,7 @@
 
 use super::Authorizer;
 use crate::context::answered;
-use crate::own::OwnRpc;
-use crate::{Api, Caller};
+use crate::{Api, Caller, Rpc};
 use rusd_proto::EtcdError;
 use rusd_proto::rusdpb::{SessionEndRequest, SessionEndResponse};
 use rusd_state::sign_out;
@@ -15,7 +14,7 @@ impl Api {
         caller: &Caller,
         request: SessionEndRequest,
     ) -> Result<SessionEndResponse, EtcdError> {
-        self.own_unary(OwnRpc::SessionEnd, caller, request, async {
+        self.own_unary(Rpc::SessionEnd, caller, request, async {
             let auth = Authorizer::of(&self.context);
             let session = match self.context.auth_enabled() {
                 true => auth.session_of(caller)?,

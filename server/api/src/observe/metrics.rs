@@ -1,7 +1,6 @@
 //! The counters of calls that etcd's dashboard and alerts read. They are named after gRPC, and count every transport.
 
 use crate::caller::ApiVersion;
-use crate::own::OwnRpc;
 use crate::rpcs::{CallType, Rpc, Service};
 use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec};
 use rusd_messages::metrics::{counter, counters, registered};
@@ -138,8 +137,8 @@ static ALL: [OnceLock<RpcCounters>; Rpc::COUNT] = [const { OnceLock::new() }; Rp
 pub fn init(extensive: bool) {
     EXTENSIVE.store(extensive, Ordering::Relaxed);
     for rpc in Rpc::ALL {
-        // In etcd, those of the recipes appear with their first call.
-        if !matches!(rpc.service(), Service::Lock | Service::Election) {
+        // In etcd, those of the recipes appear with their first call. So do rusd's own.
+        if !matches!(rpc.service(), Service::Lock | Service::Election) && !rpc.is_own() {
             RpcCounters::of(rpc);
         }
     }
@@ -165,14 +164,6 @@ impl RpcCounters {
     /// The counters of a call.
     pub fn of(rpc: Rpc) -> &'static Self {
         ALL[rpc as usize].get_or_init(|| Self::new(rpc.kind(), rpc.service().name(), rpc.name()))
-    }
-
-    /// The counters of a call of rusd's own. They appear with its first call.
-    pub(crate) fn of_own(rpc: OwnRpc) -> &'static Self {
-        static OWN: [OnceLock<RpcCounters>; OwnRpc::COUNT] =
-            [const { OnceLock::new() }; OwnRpc::COUNT];
-        let (service, name) = rpc.names();
-        OWN[rpc as usize].get_or_init(|| Self::new(CallType::Unary, service, name))
     }
 
     /// Counts a call as started.

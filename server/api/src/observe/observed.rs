@@ -35,25 +35,15 @@ impl<'a> Observed<'a> {
         if rpc.service() == Service::Health || rpc == Rpc::Status {
             return Ok(());
         }
-        self.audit(rpc.path(), asked)
-    }
-
-    /// As [`begin`](Self::begin), without a span.
-    pub(crate) fn audit(
-        &mut self,
-        call: &'static str,
-        asked: &impl Asked,
-    ) -> Result<(), EtcdError> {
         let Some(log) = audit::log() else {
             return Ok(());
         };
-        let caller = self.caller;
         let certificate = caller.peer.certificate.as_ref();
         let entry = log.begin(audit::Request {
             user: self.user(),
             certificate: certificate.map(|certificate| certificate.common_name.clone()),
             remote: caller.peer.address.to_string(),
-            call,
+            call: rpc.path(),
             keys: asked.keys(),
             content: asked.content(),
         })?;

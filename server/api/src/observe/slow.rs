@@ -1,8 +1,8 @@
 //! A unary call under way, and the log lines of what took too long (G-12): what was asked, by whom, and how much it
 //! came to; never the values.
 
-use crate::call::Method;
 use crate::observe::metrics::{self, RpcCounters};
+use crate::rpcs::Rpc;
 use crate::{Api, Caller};
 use prost::Message;
 use rusd_messages::operations;
@@ -135,9 +135,9 @@ impl Warnings {
 
 /// A unary call under way. When it ends it is counted, and logged if it was slow; also when the client gave up.
 /// gRPC servers in Go count what they try to send, so an error counts as a message.
-pub(crate) struct Call<'a, A: Asked, R: Method> {
+pub(crate) struct Call<'a, A: Asked> {
     pub(crate) api: &'a Api,
-    pub(crate) rpc: R,
+    pub(crate) rpc: Rpc,
     pub(crate) counters: &'static RpcCounters,
     pub(crate) caller: &'a Caller,
     pub(crate) asked: A,
@@ -147,7 +147,7 @@ pub(crate) struct Call<'a, A: Asked, R: Method> {
     pub(crate) ended: bool,
 }
 
-impl<A: Asked, R: Method> Call<'_, A, R> {
+impl<A: Asked> Call<'_, A> {
     /// The call was answered.
     pub(crate) fn end<T: Message + 'static>(&mut self, answer: &Result<T, EtcdError>) {
         self.ended = true;
@@ -205,7 +205,7 @@ impl<A: Asked, R: Method> Call<'_, A, R> {
     }
 }
 
-impl<A: Asked, R: Method> Drop for Call<'_, A, R> {
+impl<A: Asked> Drop for Call<'_, A> {
     fn drop(&mut self) {
         if self.ended {
             return;

@@ -10,7 +10,7 @@
 #[cfg(test)]
 mod tests;
 
-use super::calls::{AnyRpc, Subject};
+use super::calls::Subject;
 use crate::{Rpc, refusal};
 use rusd_messages::MemberId;
 use rusd_proto::{Code, EtcdError};
@@ -87,7 +87,7 @@ impl Core {
     }
 
     /// `floor` is that of the call's arrival, here and below.
-    pub fn route(&self, rpc: AnyRpc, floor: i64, facts: &Facts) -> Route {
+    pub fn route(&self, rpc: Rpc, floor: i64, facts: &Facts) -> Route {
         match rpc.subject() {
             _ if self.follows(facts) && facts.revision >= floor => Route::Here,
             Subject::Probe => Route::Here,
@@ -97,23 +97,21 @@ impl Core {
     }
 
     /// Whether a relayed stream ends, so that its client opens it again at this member.
-    pub fn takes_back(&self, rpc: AnyRpc, floor: i64, facts: &Facts) -> bool {
+    pub fn takes_back(&self, rpc: Rpc, floor: i64, facts: &Facts) -> bool {
         rpc.is_resumed() && self.route(rpc, floor, facts) == Route::Here
     }
 }
 
 /// Whether this member may answer a call that no peer takes. Handlers still refuse writes and linearizable reads while
 /// the log takes no entries.
-pub fn answers_alone(rpc: AnyRpc, floor: i64, facts: &Facts) -> bool {
+pub fn answers_alone(rpc: Rpc, floor: i64, facts: &Facts) -> bool {
     let has_floor = facts.revision >= floor;
     // A frozen state misses what the others commit. That may revoke a permission, or enable authentication.
     let may_read = facts.takes_entries || !facts.has_auth && !facts.others_may_commit;
     match rpc.subject() {
         Subject::Probe | Subject::Member | Subject::MemberList => true,
         // A restart would lose what may be the last copy, so that outweighs the floor and a missed revocation.
-        _ if facts.lacks_files
-            && matches!(rpc, AnyRpc::Etcd(Rpc::Snapshot | Rpc::Authenticate)) =>
-        {
+        _ if facts.lacks_files && matches!(rpc, Rpc::Snapshot | Rpc::Authenticate) => {
             !facts.others_may_commit
         }
         Subject::Read => has_floor && may_read,
@@ -122,8 +120,8 @@ pub fn answers_alone(rpc: AnyRpc, floor: i64, facts: &Facts) -> bool {
 }
 
 /// Whether a call goes to the member with the newest state, even if that one is frozen too.
-pub fn needs_newest(rpc: AnyRpc, facts: &Facts) -> bool {
-    rpc == AnyRpc::SNAPSHOT && !facts.takes_entries && !facts.others_may_commit
+pub fn needs_newest(rpc: Rpc, facts: &Facts) -> bool {
+    rpc == Rpc::Snapshot && !facts.takes_entries && !facts.others_may_commit
 }
 
 /// The peer that has applied the most, if that is more than `applied`. Members pause at different entries. A write is
@@ -150,8 +148,8 @@ pub fn rank_peers(
 }
 
 /// Whether a failed attempt may be repeated at the next peer, because it cannot have had an effect.
-pub fn may_repeat(rpc: AnyRpc, error: &EtcdError) -> bool {
-    let only_reads = rpc == AnyRpc::Etcd(Rpc::Range) || rpc.subject() == Subject::Member;
+pub fn may_repeat(rpc: Rpc, error: &EtcdError) -> bool {
+    let only_reads = rpc == Rpc::Range || rpc.subject() == Subject::Member;
     *error == refusal() || *error == LOST && only_reads
 }
 
@@ -166,7 +164,7 @@ pub struct Carriage {
 
 impl Carriage {
     /// Whether the tunnel may carry this call. A password needs TLS if its client used TLS.
-    pub fn carries(self, rpc: AnyRpc) -> bool {
+    pub fn carries(self, rpc: Rpc) -> bool {
         !(self.lacks_tls && rpc.has_password())
     }
 
@@ -183,10 +181,10 @@ pub fn finds_no_user(text: &str) -> bool {
 
 /// What follows from a peer's error when it was asked to check the caller of a local call. None leaves the check to
 /// this member.
-pub fn denial(rpc: AnyRpc, error: EtcdError, hides_user: bool) -> Option<EtcdError> {
+pub fn denial(rpc: Rpc, error: EtcdError, hides_user: bool) -> Option<EtcdError> {
     if hides_user && finds_no_user(&error.to_string()) {
         // Any certificate may ask for the status.
-        return (rpc != AnyRpc::Etcd(Rpc::Status)).then(refusal);
+        return (rpc != Rpc::Status).then(refusal);
     }
     let denials = [
         Code::Unauthenticated,

@@ -1,8 +1,7 @@
 //! The Backup service: passes an operator's orders to the backup actor.
 
 use crate::context::{refused, unfailing};
-use crate::own::OwnRpc;
-use crate::{Api, Caller};
+use crate::{Api, Caller, Rpc};
 use rusd_messages::backup::{BackUp, Order, Standing};
 use rusd_messages::{Port, Reply};
 use rusd_proto::rusdpb::{BackupNowRequest, BackupNowResponse};
@@ -25,7 +24,7 @@ impl Api {
         caller: &Caller,
         request: BackupNowRequest,
     ) -> Result<BackupNowResponse, EtcdError> {
-        self.own_unary(OwnRpc::BackupNow, caller, request, async {
+        self.own_unary(Rpc::BackupNow, caller, request, async {
             let no_backup = || failed("this member has no backup: start it with --backup-url");
             let port = self.backup.as_ref().ok_or_else(no_backup)?;
             if request.ticket == 0 {

@@ -1,7 +1,6 @@
 //! The Membership service of `--auto-membership`.
 
-use crate::own::OwnRpc;
-use crate::{Api, Caller};
+use crate::{Api, Caller, Rpc};
 use futures_util::future::BoxFuture;
 use rusd_proto::rusdpb as pb;
 use rusd_proto::{Code, EtcdError};
@@ -44,7 +43,7 @@ impl Api {
         caller: &Caller,
         request: pb::ResizeRequest,
     ) -> Result<pb::ResizeResponse, EtcdError> {
-        self.own_unary(OwnRpc::MembershipResize, caller, request.clone(), async {
+        self.own_unary(Rpc::MembershipResize, caller, request.clone(), async {
             let intended = self.steering()?.resize(request).await?;
             Ok(pb::ResizeResponse { intended })
         })
@@ -58,7 +57,7 @@ impl Api {
         request: pb::MembershipStatusRequest,
     ) -> Result<pb::MembershipStatus, EtcdError> {
         let status = async { Ok(self.steering()?.status()) };
-        self.own_unary(OwnRpc::MembershipStatus, caller, request, status)
+        self.own_unary(Rpc::MembershipStatus, caller, request, status)
             .await
     }
 }

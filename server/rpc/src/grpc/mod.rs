@@ -21,7 +21,6 @@ use http::{HeaderValue, Request, Response};
 use hyper::body::Incoming;
 use metadata::Metadata;
 use rusd_api::context::TRANSPORT_OVERHEAD_BYTES;
-use rusd_api::own::OwnRpc;
 use rusd_api::{Api, CallType, Peer, Rpc, Service};
 use rusd_net::listen::memory::{self, Receiving, Sending, Share};
 use rusd_net::listen::own_task;
@@ -31,6 +30,11 @@ use rusd_proto::etcdserverpb::{
     lease_server::LeaseServer, maintenance_server::MaintenanceServer, watch_server::WatchServer,
 };
 use rusd_proto::health::health_server::HealthServer;
+use rusd_proto::rusdpb::{
+    backup_server::BackupServer, diagnosis_server::DiagnosisServer, history_server::HistoryServer,
+    insight_server::InsightServer, membership_server::MembershipServer,
+    policy_server::PolicyServer, session_server::SessionServer, usage_server::UsageServer,
+};
 use rusd_proto::v3electionpb::election_server::ElectionServer;
 use rusd_proto::v3lockpb::lock_server::LockServer;
 use services::Services;
@@ -130,10 +134,7 @@ impl Connection {
         call: Arc<memory::Call>,
     ) -> impl Future<Output = Response<Sent>> + Send + use<> {
         let rpc = Rpc::at(request.uri().path());
-        let is_stream = match rpc {
-            Some(rpc) => rpc.kind() != CallType::Unary,
-            None => OwnRpc::at(request.uri().path()).is_none(),
-        };
+        let is_stream = rpc.is_none_or(|rpc| rpc.kind() != CallType::Unary);
         let mut is_short = matches!(
             rpc,
             Some(Rpc::Range | Rpc::Put | Rpc::Txn | Rpc::DeleteRange)
@@ -176,16 +177,6 @@ impl Connection {
         let request =
             request.map(|body| Receiving::new(body, call.clone(), bytes_max).expanding(expands));
         let Some(rpc) = rpc else {
-            if let Some(rpc) = OwnRpc::at(request.uri().path()) {
-                let (api, share) = (self.grpc.api.clone(), self.share.clone());
-                let services = Arc::new(Services::new(api, metadata.caller, share));
-                let timed = Some(services.clone());
-                let is_compressed = metadata.is_compressed;
-                return (
-                    own::serve(rpc, services, request, bytes_max, is_compressed),
-                    timed,
-                );
-            }
             return (self.answer_other(request), None);
         };
         if rpc.kind() != CallType::Unary {
@@ -219,11 +210,19 @@ impl Connection {
             Service::Auth => served_by!(AuthServer),
             Service::Lock => served_by!(LockServer),
             Service::Election => served_by!(ElectionServer),
+            Service::Backup => served_by!(BackupServer),
+            Service::Diagnosis => served_by!(DiagnosisServer),
+            Service::History => served_by!(HistoryServer),
+            Service::Insight => served_by!(InsightServer),
+            Service::Membership => served_by!(MembershipServer),
+            Service::Policy => served_by!(PolicyServer),
+            Service::Session => served_by!(SessionServer),
+            Service::Usage => served_by!(UsageServer),
         };
         (answer, timed)
     }
 
-    /// Calls that etcd does not have: reflection, and what does not exist.
+    /// Reflection, and calls that do not exist.
     fn answer_other(&self, request: Request<Received>) -> Answer {
         let path = request.uri().path();
         let service = path
@@ -235,7 +234,7 @@ impl Connection {
         if let Some((_, other)) = others.iter().find(|(name, _)| *name == service) {
             return Box::pin(other.clone().oneshot(request));
         }
-        let text = if Service::exists(service) || OwnRpc::has_service(service) {
+        let text = if Service::exists(service) {
             let rpc = path.rsplit('/').next().unwrap_or_default();
             format!("unknown method {rpc:.NAME_CHARS_MAX$} for service {service}")
         } else {

@@ -5,7 +5,6 @@ use super::{Body, Origins, gateway, metrics};
 use crate::grpc::relay::Link;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
-use rusd_api::relaying::AnyRpc;
 use rusd_api::{Context, Peer, Rpc};
 use rusd_console::{Config, Mode, Warning, guard};
 use rusd_doctor::observed::Exposure;
@@ -46,7 +45,7 @@ async fn serve(
         // Decoding reads no key, but takes CPU and memory. Like Status, it is for any user.
         let mut caller = gateway::caller::of(request.headers(), peer)?;
         if let Some(link) = request.extensions().get::<Arc<Link>>() {
-            link.route(AnyRpc::Etcd(Rpc::Status), &mut caller).await?;
+            link.route(Rpc::Status, &mut caller).await?;
         }
         context.authorize_call(Rpc::Status, &caller).await?;
     }

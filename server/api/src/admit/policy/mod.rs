@@ -10,8 +10,7 @@ pub(crate) use enforce::Enforcer;
 use crate::auth::Authorizer;
 use crate::consensus::Consensus;
 use crate::context::answered;
-use crate::own::OwnRpc;
-use crate::{Api, Caller};
+use crate::{Api, Caller, Rpc};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::{RequestHeader, ResponseHeader};
 use rusd_proto::rusdpb::policy_change::Kind;
@@ -33,7 +32,7 @@ impl Api {
         request: pb::QuotaSetRequest,
     ) -> Result<pb::QuotaSetResponse, EtcdError> {
         let set = self.set_quota(caller, request.quota.clone(), 0);
-        self.own_unary(OwnRpc::QuotaSet, caller, request, set).await
+        self.own_unary(Rpc::QuotaSet, caller, request, set).await
     }
 
     /// Creates or replaces the quota of a prefix, with a bound on its history.
@@ -43,7 +42,7 @@ impl Api {
         request: pb::HistoryQuotaSetRequest,
     ) -> Result<pb::QuotaSetResponse, EtcdError> {
         let set = self.set_quota(caller, request.quota.clone(), request.max_history_bytes);
-        self.own_unary(OwnRpc::HistoryQuotaSet, caller, request, set)
+        self.own_unary(Rpc::HistoryQuotaSet, caller, request, set)
             .await
     }
 
@@ -71,7 +70,7 @@ impl Api {
         caller: &Caller,
         request: pb::QuotaListRequest,
     ) -> Result<pb::HistoryQuotaListResponse, EtcdError> {
-        self.own_unary(OwnRpc::HistoryQuotaList, caller, request, async {
+        self.own_unary(Rpc::HistoryQuotaList, caller, request, async {
             self.catch_up_unless(request.serializable).await?;
             let (meters, view) = (self.policies.meters(), self.context.views.load());
             let status = |pb::Quota { prefix, .. }: &pb::Quota| pb::HistoryQuotaStatus {
@@ -93,7 +92,7 @@ impl Api {
         caller: &Caller,
         request: pb::QuotaListRequest,
     ) -> Result<pb::QuotaListResponse, EtcdError> {
-        self.own_unary(OwnRpc::QuotaList, caller, request, async {
+        self.own_unary(Rpc::QuotaList, caller, request, async {
             self.catch_up_unless(request.serializable).await?;
             let (meters, view) = (self.policies.meters(), self.context.views.load());
             let quotas = meters.policies.quotas().iter().zip(&meters.quotas);
@@ -119,7 +118,7 @@ impl Api {
         caller: &Caller,
         request: pb::QuotaDeleteRequest,
     ) -> Result<pb::QuotaDeleteResponse, EtcdError> {
-        self.own_unary(OwnRpc::QuotaDelete, caller, request.clone(), async {
+        self.own_unary(Rpc::QuotaDelete, caller, request.clone(), async {
             let header = self
                 .change_policy(caller, Kind::DeleteQuota(request), 0)
                 .await?;
@@ -134,7 +133,7 @@ impl Api {
         caller: &Caller,
         request: pb::LimitSetRequest,
     ) -> Result<pb::LimitSetResponse, EtcdError> {
-        self.own_unary(OwnRpc::LimitSet, caller, request.clone(), async {
+        self.own_unary(Rpc::LimitSet, caller, request.clone(), async {
             let change = Kind::SetLimit(request.limit.unwrap_or_default());
             let header = self.change_policy(caller, change, 0).await?;
             Ok(pb::LimitSetResponse { header })
@@ -148,7 +147,7 @@ impl Api {
         caller: &Caller,
         request: pb::LimitListRequest,
     ) -> Result<pb::LimitListResponse, EtcdError> {
-        self.own_unary(OwnRpc::LimitList, caller, request, async {
+        self.own_unary(Rpc::LimitList, caller, request, async {
             self.catch_up_unless(request.serializable).await?;
             let meters = self.policies.meters();
             let limits = meters.policies.limits().iter().zip(&meters.limits);
@@ -170,7 +169,7 @@ impl Api {
         caller: &Caller,
         request: pb::LimitDeleteRequest,
     ) -> Result<pb::LimitDeleteResponse, EtcdError> {
-        self.own_unary(OwnRpc::LimitDelete, caller, request.clone(), async {
+        self.own_unary(Rpc::LimitDelete, caller, request.clone(), async {
             let header = self
                 .change_policy(caller, Kind::DeleteLimit(request), 0)
                 .await?;

@@ -3,8 +3,8 @@
 use super::limit;
 use super::meter::{Meter, lock};
 use super::sample::KEY_BYTES_MAX;
-use crate::own::{OwnRpc, invalid};
-use crate::{Api, Caller};
+use crate::own::invalid;
+use crate::{Api, Caller, Rpc};
 use bytes::Bytes;
 use rusd_proto::EtcdError;
 use rusd_proto::rusdpb::{ActivityRequest, ActivityResponse, Rates};
@@ -23,7 +23,7 @@ impl Api {
         caller: &Caller,
         request: ActivityRequest,
     ) -> Result<ActivityResponse, EtcdError> {
-        self.own_unary(OwnRpc::UsageActivity, caller, request.clone(), async {
+        self.own_unary(Rpc::UsageActivity, caller, request.clone(), async {
             let rows = limit("limit", request.limit, ROWS_DEFAULT, ROWS_MAX)?;
             let prefix = request.prefix;
             if prefix.len() > KEY_BYTES_MAX {

@@ -4,8 +4,7 @@ use super::accounts::{Account, ClientName, Traffic};
 use super::limit;
 use super::meter::{Meter, Padded, lock};
 use super::window::Epoch;
-use crate::own::OwnRpc;
-use crate::{Api, Caller, ConnectionId, Peer};
+use crate::{Api, Caller, ConnectionId, Peer, Rpc};
 use rusd_proto::EtcdError;
 use rusd_proto::rusdpb::{self, ClientUsage, ClientsRequest, ClientsResponse, ConnectionUsage};
 use std::cmp::Reverse;
@@ -23,7 +22,7 @@ impl Api {
         caller: &Caller,
         request: ClientsRequest,
     ) -> Result<ClientsResponse, EtcdError> {
-        self.own_unary(OwnRpc::UsageClients, caller, request, async {
+        self.own_unary(Rpc::UsageClients, caller, request, async {
             let clients = limit("limit", request.limit, CLIENTS_DEFAULT, CLIENTS_MAX)?;
             let asked = request.connections_limit;
             let connections = limit("connections_limit", asked, 0, CONNECTIONS_MAX)?;

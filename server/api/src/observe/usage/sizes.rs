@@ -1,9 +1,9 @@
 //! Exact sizes by prefix, from the key index. The reader threads list the children, in slices like any large read.
 
 use super::limit;
-use crate::own::{OwnRpc, invalid};
+use crate::own::invalid;
 use crate::reading::{Readers, Step};
-use crate::{Api, Caller};
+use crate::{Api, Caller, Rpc};
 use bytes::Bytes;
 use rusd_proto::EtcdError;
 use rusd_proto::rusdpb::{Size, SizesRequest, SizesResponse};
@@ -25,7 +25,7 @@ impl Api {
         caller: &Caller,
         request: SizesRequest,
     ) -> Result<SizesResponse, EtcdError> {
-        self.own_unary(OwnRpc::UsageSizes, caller, request.clone(), async {
+        self.own_unary(Rpc::UsageSizes, caller, request.clone(), async {
             let (revision, mut page) = {
                 let view = self.context.views.load();
                 (view.revision(), Page::new(&view, &request)?)

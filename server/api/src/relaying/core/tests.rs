@@ -1,12 +1,11 @@
 //! Takes every call through every state.
 
 use super::*;
-use crate::own::OwnRpc;
 
 const FLOOR: i64 = 5;
 
-fn calls() -> impl Iterator<Item = AnyRpc> {
-    (Rpc::ALL.map(AnyRpc::Etcd).into_iter()).chain(OwnRpc::ALL.map(AnyRpc::Own))
+fn calls() -> impl Iterator<Item = Rpc> {
+    Rpc::ALL.into_iter()
 }
 
 fn facts(bits: u8) -> Facts {
@@ -55,7 +54,7 @@ fn no_call_gets_keys_from_a_state_that_may_be_stale() {
 
 #[test]
 fn a_cluster_whose_logs_have_all_paused_can_still_be_saved() {
-    assert!(answers_alone(AnyRpc::Etcd(Rpc::Snapshot), FLOOR, &facts(0)));
+    assert!(answers_alone(Rpc::Snapshot, FLOOR, &facts(0)));
 }
 
 #[test]
@@ -64,8 +63,8 @@ fn missing_files_add_only_a_login_and_a_snapshot_and_only_without_a_working_lead
         let answers = |rpc, bits| answers_alone(rpc, FLOOR, &facts(bits));
         Vec::from_iter(calls().filter(|it| answers(*it, bits | 32) != answers(*it, bits)))
     };
-    let login = AnyRpc::Etcd(Rpc::Authenticate);
-    assert!(added(4).len() == 2 && added(4).contains(&AnyRpc::SNAPSHOT));
+    let login = Rpc::Authenticate;
+    assert!(added(4).len() == 2 && added(4).contains(&Rpc::Snapshot));
     assert!(added(4).contains(&login) && added(2) == added(4));
     assert_eq!(added(4 | 8), []);
 }
@@ -84,7 +83,7 @@ fn relaying_ends_with_a_read_while_the_log_takes_entries_and_keeps_its_floor() {
     [9, 7].into_iter().for_each(|it| core.relays_revision(it));
     assert!(!core.read_completed(&facts(0)) && !core.follows(&facts(1)));
     assert!(core.read_completed(&facts(1)));
-    let (floor, range) = (core.floor(&facts(1)), AnyRpc::Etcd(Rpc::Range));
+    let (floor, range) = (core.floor(&facts(1)), Rpc::Range);
     assert_eq!(
         (floor, core.route(range, floor, &facts(1))),
         (9, Route::Peer)
@@ -104,12 +103,12 @@ fn only_a_call_without_an_effect_is_repeated() {
         assert!(may_repeat(rpc, &refusal()) && !may_repeat(rpc, &EtcdError::Timeout));
         assert!(rpc.subject() != Subject::Cluster || !may_repeat(rpc, &LOST));
     }
-    assert!(!may_repeat(AnyRpc::Etcd(Rpc::Txn), &LOST));
+    assert!(!may_repeat(Rpc::Txn, &LOST));
 }
 
 #[test]
 fn a_caller_whose_name_the_tunnel_hides_is_refused_and_not_denied() {
-    let [hash, status] = [Rpc::Hash, Rpc::Status].map(AnyRpc::Etcd);
+    let [hash, status] = [Rpc::Hash, Rpc::Status];
     let no_user = || EtcdError::UserEmpty;
     assert_eq!(denial(hash, no_user(), true), Some(refusal()));
     assert_eq!(denial(hash, no_user(), false), Some(no_user()));

@@ -5,8 +5,8 @@ mod sampler;
 
 pub use facts::{CertificateFile, Setup};
 
-use crate::own::{OwnRpc, invalid};
-use crate::{Api, Caller};
+use crate::own::invalid;
+use crate::{Api, Caller, Rpc};
 use futures_util::future::BoxFuture;
 use prometheus::TextEncoder;
 use rusd_doctor::facts::{DetailsById, Facts};
@@ -107,7 +107,7 @@ impl Api {
         caller: &Caller,
         request: MetricsRequest,
     ) -> Result<MetricsResponse, EtcdError> {
-        self.own_unary(OwnRpc::InsightMetrics, caller, request, async {
+        self.own_unary(Rpc::InsightMetrics, caller, request, async {
             let member_id = self.context.member.0;
             let own = self.listed(member_id);
             let history = &locked(&self.insight.samples).history;
@@ -126,7 +126,7 @@ impl Api {
         caller: &Caller,
         request: DoctorRequest,
     ) -> Result<DoctorResponse, EtcdError> {
-        self.own_unary(OwnRpc::InsightDoctor, caller, request, async {
+        self.own_unary(Rpc::InsightDoctor, caller, request, async {
             let peers = self.observer()?;
             let _turn = match request.compare_data {
                 true => self.insight.comparisons.acquire().await,
@@ -144,7 +144,7 @@ impl Api {
         caller: &Caller,
         request: ExamineRequest,
     ) -> Result<ExamineResponse, EtcdError> {
-        self.own_unary(OwnRpc::DiagnosisExamine, caller, request, async {
+        self.own_unary(Rpc::DiagnosisExamine, caller, request, async {
             let id = match request.member_id {
                 0 => self.context.member.0,
                 id => id,

@@ -7,7 +7,6 @@ use crate::consensus::Consensus;
 use crate::observe::slow::Described;
 use crate::services::cluster::Cluster;
 use bytes::Bytes;
-use rusd_messages::MemberId;
 use rusd_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use rusd_proto::etcdserverpb::{self as pb, request_op::Request};
 use rusd_proto::request::ROOT;

@@ -3,7 +3,7 @@
 use super::{Link, Relay, Requests, Responses, refuse};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use rusd_api::relaying::{AnyRpc, Detour};
+use rusd_api::relaying::Detour;
 use rusd_api::{Caller, Peer, Rpc};
 use rusd_proto::EtcdError;
 use std::sync::{Arc, PoisonError, Weak};
@@ -15,7 +15,7 @@ impl Detour for Relay {
         caller: Caller,
         request: Bytes,
     ) -> BoxStream<'static, Result<Bytes, EtcdError>> {
-        let (rpc, link) = (AnyRpc::Etcd(rpc), self.shared_link(&caller.peer));
+        let link = self.shared_link(&caller.peer);
         let opened = async move {
             let tunnel = link.tunnel(rpc, &[]).await.ok_or_else(refuse)?;
             let responses = link

@@ -12,8 +12,7 @@ use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use hyper::body::Incoming;
-use rusd_api::relaying::AnyRpc;
-use rusd_api::{CallType, refusal};
+use rusd_api::{CallType, Rpc, refusal};
 use rusd_net::listen::memory::{Call, Receiving, Reserved, Sending, Share};
 use rusd_net::listen::own_task;
 use rusd_proto::EtcdError;
@@ -73,8 +72,7 @@ impl Connection {
             return self.respond(request, call).await;
         };
         let (api, floor) = (&self.grpc.api, revision(request.headers()));
-        if !(api.serves_revision(floor).await
-            || rpc == AnyRpc::SNAPSHOT && api.saves_revision(floor))
+        if !(api.serves_revision(floor).await || rpc == Rpc::Snapshot && api.saves_revision(floor))
         {
             return ended(status(refusal()), call);
         }
@@ -93,14 +91,14 @@ impl Connection {
     }
 
     /// None for reflection, and for a call that every member rejects.
-    fn identify(&self, request: &Request<Incoming>) -> Option<(AnyRpc, Metadata)> {
-        AnyRpc::at(request.uri().path()).zip(Metadata::read(request.headers(), &self.peer).ok())
+    fn identify(&self, request: &Request<Incoming>) -> Option<(Rpc, Metadata)> {
+        Rpc::at(request.uri().path()).zip(Metadata::read(request.headers(), &self.peer).ok())
     }
 
     /// Reads requests within the same bounds as a local call.
     async fn requests(
         &self,
-        rpc: AnyRpc,
+        rpc: Rpc,
         is_compressed: bool,
         body: Incoming,
         call: &Arc<Call>,

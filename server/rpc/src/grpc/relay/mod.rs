@@ -16,10 +16,9 @@ use rusd_api::dial::{Dial, Purpose};
 pub(crate) use tunnel::{Requests, Tunnel};
 
 use prometheus::IntCounterVec;
-use rusd_api::relaying::AnyRpc;
 use rusd_api::relaying::core::{self, LOST, Route};
 use rusd_api::timeouts::until;
-use rusd_api::{Api, CallType, Caller, Peer, refusal};
+use rusd_api::{Api, CallType, Caller, Peer, Rpc, refusal};
 use rusd_messages::metrics::counters;
 use rusd_messages::{MemberId, Seldom};
 use rusd_net::listen::memory::Share;
@@ -126,7 +125,7 @@ impl Link {
     /// The tunnel for a call. None if this member answers it, for `caller` as it is afterwards.
     pub(crate) async fn route(
         self: &Arc<Self>,
-        rpc: AnyRpc,
+        rpc: Rpc,
         caller: &mut Caller,
     ) -> Result<Option<Arc<Tunnel>>, EtcdError> {
         let (api, floor) = (&self.relay.api, self.relay.floor());
@@ -138,7 +137,7 @@ impl Link {
         match route() {
             Route::Here => Ok(None),
             Route::HereIfAllowed => self.authorize(rpc, caller).await.map(|()| None),
-            Route::Peer if rpc == AnyRpc::SNAPSHOT && caller.accepts_stale_snapshot => {
+            Route::Peer if rpc == Rpc::Snapshot && caller.accepts_stale_snapshot => {
                 self.authorize(rpc, caller).await?;
                 // The caller accepts any revision, but a frozen state may miss that its permission was revoked.
                 let is_allowed = caller.is_authorized_by_peer() || api.saves_revision(0);
@@ -169,7 +168,7 @@ impl Link {
 
     async fn route_to_peer(
         self: &Arc<Self>,
-        rpc: AnyRpc,
+        rpc: Rpc,
         floor: i64,
     ) -> Result<Option<Arc<Tunnel>>, EtcdError> {
         let api = &self.relay.api;
@@ -182,11 +181,7 @@ impl Link {
     }
 
     /// Has a peer check the caller of a local call. If none does, the handler checks it.
-    async fn authorize(
-        self: &Arc<Self>,
-        rpc: AnyRpc,
-        caller: &mut Caller,
-    ) -> Result<(), EtcdError> {
+    async fn authorize(self: &Arc<Self>, rpc: Rpc, caller: &mut Caller) -> Result<(), EtcdError> {
         let asking = &*caller;
         let verdict = async {
             let first = self.tunnel(rpc, &[]).await?;
@@ -218,7 +213,7 @@ impl Link {
     pub(crate) async fn call(
         self: &Arc<Self>,
         tunnel: Arc<Tunnel>,
-        rpc: AnyRpc,
+        rpc: Rpc,
         caller: &Caller,
         requests: Requests,
     ) -> Result<Responses, EtcdError> {
@@ -251,7 +246,7 @@ impl Link {
     async fn with_failover<T, F: Future<Output = Result<T, EtcdError>>>(
         self: &Arc<Self>,
         mut tunnel: Arc<Tunnel>,
-        rpc: AnyRpc,
+        rpc: Rpc,
         attempt: impl Fn(Arc<Tunnel>) -> F,
     ) -> Result<T, EtcdError> {
         let mut tried = Vec::new();
@@ -266,7 +261,7 @@ impl Link {
     }
 
     /// A tunnel that may carry this call, to a peer that was not tried.
-    async fn tunnel(self: &Arc<Self>, rpc: AnyRpc, tried: &[MemberId]) -> Option<Arc<Tunnel>> {
+    async fn tunnel(self: &Arc<Self>, rpc: Rpc, tried: &[MemberId]) -> Option<Arc<Tunnel>> {
         let began = Instant::now();
         let mut state = self.state.lock().await;
         let mut peers = self.relay.dialer.peers();

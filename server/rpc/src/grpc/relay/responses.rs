@@ -8,7 +8,6 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use prost::Message;
 use prost::encoding::{decode_varint, encode_varint};
-use rusd_api::relaying::AnyRpc;
 use rusd_api::relaying::core::finds_no_user;
 use rusd_api::{Caller, Rpc};
 use rusd_net::listen::memory::{SMALL_BYTES, Share};
@@ -23,7 +22,7 @@ const FIRST_FIELD: u8 = 0x0a;
 /// See the module. Dropping it cancels the call.
 pub(crate) struct Responses {
     tunnel: Arc<Tunnel>,
-    rpc: AnyRpc,
+    rpc: Rpc,
     body: Incoming,
     /// Why a request of the client could not be read. That resets the call.
     unreadable: Arc<OnceLock<EtcdError>>,
@@ -39,7 +38,7 @@ pub(crate) struct Responses {
 impl Responses {
     pub(super) fn new(
         tunnel: Arc<Tunnel>,
-        rpc: AnyRpc,
+        rpc: Rpc,
         caller: &Caller,
         body: Incoming,
         unreadable: Arc<OnceLock<EtcdError>>,
@@ -76,11 +75,11 @@ impl Responses {
         let length = u32::from_be_bytes([a, b, c, d]) as usize;
         let start = self.exactly(length.min(SMALL_BYTES)).await?;
         self.rest_bytes = length - start.len();
-        if self.hides_user && self.rpc == AnyRpc::Etcd(Rpc::Watch) && refuses_for_no_user(&start) {
+        if self.hides_user && self.rpc == Rpc::Watch && refuses_for_no_user(&start) {
             return Err(refuse());
         }
         let (relay, peer) = (&self.tunnel.relay, self.tunnel.member.0);
-        let depth = usize::from(self.rpc == AnyRpc::Etcd(Rpc::RangeStream));
+        let depth = usize::from(self.rpc == Rpc::RangeStream);
         let Some((start, revision)) =
             replace_member(&start, depth, peer, relay.api.context().member.0)
         else {
@@ -171,7 +170,7 @@ impl Responses {
 
     fn outcome(&self, status: Status) -> Result<(), EtcdError> {
         // As in etcd, an observer that may not read gets no error.
-        let is_denied = self.rpc == AnyRpc::Etcd(Rpc::Observe) && status.code() == Code::Ok;
+        let is_denied = self.rpc == Rpc::Observe && status.code() == Code::Ok;
         match status.code() {
             _ if self.hides_user && (is_denied || finds_no_user(status.message())) => Err(refuse()),
             Code::Ok => Ok(()),

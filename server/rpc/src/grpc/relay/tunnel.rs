@@ -12,9 +12,8 @@ use hyper::body::Incoming;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rusd_api::dial::Purpose;
-use rusd_api::relaying::AnyRpc;
 use rusd_api::relaying::core::{Carriage, finds_no_user};
-use rusd_api::{ApiVersion, Caller, Peer, refusal};
+use rusd_api::{ApiVersion, Caller, Peer, Rpc, refusal};
 use rusd_messages::MemberId;
 use rusd_messages::watch::SHARED_METADATA;
 use rusd_net::listen::{CONNECTION_WINDOW_BYTES, HEADERS_BYTES_MAX};
@@ -115,11 +114,7 @@ impl Tunnel {
     }
 
     /// The user of a caller who may make this call.
-    pub(super) async fn authorize(
-        &self,
-        rpc: AnyRpc,
-        caller: &Caller,
-    ) -> Result<Arc<str>, EtcdError> {
+    pub(super) async fn authorize(&self, rpc: Rpc, caller: &Caller) -> Result<Arc<str>, EtcdError> {
         let mut headers = metadata(caller);
         headers.insert(AUTHORIZE, HeaderValue::from_static("true"));
         let response = self.send(rpc, headers, Body::empty()).await?;
@@ -130,7 +125,7 @@ impl Tunnel {
     /// The inner error is the refusal of a caller whose user the tunnel hides. No other peer would know it either.
     pub(super) async fn call(
         self: Arc<Self>,
-        rpc: AnyRpc,
+        rpc: Rpc,
         caller: &Caller,
         requests: Requests,
     ) -> Result<Result<Responses, EtcdError>, EtcdError> {
@@ -159,7 +154,7 @@ impl Tunnel {
     /// Fails with the refusal only if the healthy member has not begun the call.
     async fn send(
         &self,
-        rpc: AnyRpc,
+        rpc: Rpc,
         mut headers: HeaderMap,
         body: Body,
     ) -> Result<Response<Incoming>, EtcdError> {

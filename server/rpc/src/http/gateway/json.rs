@@ -3,7 +3,6 @@
 use super::errors::internal;
 use prost_reflect::{DescriptorPool, MethodDescriptor};
 use rusd_api::Rpc;
-use rusd_api::own::OwnRpc;
 use rusd_proto::EtcdError;
 use std::sync::LazyLock;
 
@@ -15,18 +14,10 @@ static POOL: LazyLock<Option<DescriptorPool>> =
 /// By the number of the call.
 static METHODS: LazyLock<[Option<MethodDescriptor>; Rpc::COUNT]> =
     LazyLock::new(|| Rpc::ALL.map(|rpc| find((rpc.service().name(), rpc.name()))));
-static OWN_METHODS: LazyLock<[Option<MethodDescriptor>; OwnRpc::COUNT]> =
-    LazyLock::new(|| OwnRpc::ALL.map(|rpc| find(rpc.names())));
 
 fn find((service, name): (&str, &str)) -> Option<MethodDescriptor> {
     let service = POOL.as_ref()?.get_service_by_name(service)?;
     service.methods().find(|method| method.name() == name)
-}
-
-/// As [`method`], for a call of rusd's own.
-pub(super) fn own_method(rpc: OwnRpc) -> Result<&'static MethodDescriptor, EtcdError> {
-    let method = OWN_METHODS[rpc as usize].as_ref();
-    method.ok_or_else(|| internal(format_args!("{} has no descriptor", rpc.path())))
 }
 
 /// The types of the request and the response of a call.

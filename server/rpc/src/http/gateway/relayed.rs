@@ -6,7 +6,6 @@ use super::requests::Requests;
 use crate::grpc::relay::{self, Link, Responses, Tunnel};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
-use rusd_api::relaying::AnyRpc;
 use rusd_api::{CallType, Caller, Part, PartMemory, REPLY_COPIES_MAX, Rpc, check_reply};
 use rusd_net::listen::memory::{Call, Share};
 use rusd_proto::EtcdError;
@@ -27,7 +26,7 @@ impl Reply for Encoded {
 
 pub(super) async fn answer(
     (link, tunnel): (&Arc<Link>, Arc<Tunnel>),
-    rpc: AnyRpc,
+    rpc: Rpc,
     caller: &Caller,
     call: &Call,
     requests: Requests,
@@ -42,9 +41,7 @@ pub(super) async fn answer(
     match link.call(tunnel, rpc, caller, requests).await {
         Ok(responses) if rpc.kind() == CallType::Unary => match one(responses, call).await {
             // It would claim that a write was not applied.
-            Err(error)
-                if error == EtcdError::TooManyRequests && rpc != AnyRpc::Etcd(Rpc::Range) =>
-            {
+            Err(error) if error == EtcdError::TooManyRequests && rpc != Rpc::Range => {
                 Err(EtcdError::Timeout)
             }
             answer => answer,
@@ -55,7 +52,7 @@ pub(super) async fn answer(
 }
 
 /// The error of a stream is its first line.
-pub(super) fn refused(rpc: AnyRpc, error: EtcdError) -> Result<Answer, EtcdError> {
+pub(super) fn refused(rpc: Rpc, error: EtcdError) -> Result<Answer, EtcdError> {
     match rpc.kind() {
         CallType::Unary => Err(error),
         _ => Ok(Answer::Many(stream::iter([Err(error)]).boxed())),

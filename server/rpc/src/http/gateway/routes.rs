@@ -5,8 +5,7 @@ use super::requests::Requests;
 use super::{before, json};
 use futures_util::future::{BoxFuture, FutureExt};
 use prost_reflect::MethodDescriptor;
-use rusd_api::own::{OwnRpc, own_rpcs};
-use rusd_api::relaying::AnyRpc;
+use rusd_api::own::own_rpcs;
 use rusd_api::{Api, CallType, Caller, Rpc};
 use rusd_net::listen::memory::Call;
 use rusd_proto::EtcdError;
@@ -22,7 +21,7 @@ type Handler = for<'a> fn(
 /// Where a path leads.
 #[derive(Clone, Copy)]
 pub(super) struct Route {
-    pub(super) rpc: AnyRpc,
+    pub(super) rpc: Rpc,
     pub(super) handler: Handler,
 }
 
@@ -34,10 +33,7 @@ impl Route {
 
     /// The types of its request and response.
     pub(super) fn method(self) -> Result<&'static MethodDescriptor, EtcdError> {
-        match self.rpc {
-            AnyRpc::Etcd(rpc) => json::method(rpc),
-            AnyRpc::Own(rpc) => json::own_method(rpc),
-        }
+        json::method(self.rpc)
     }
 }
 
@@ -108,18 +104,20 @@ fn watch<'a>(
 
 macro_rules! own_routes {
     ($($service:ident = $full_name:literal, $module:ident::$server:ident {
-        $($rpc:ident = $name:literal, $route:literal, $access:ident,
+        $($rpc:ident = $name:literal, $route:literal,
             $method:ident as $function:ident: $request:ident -> $response:ident;)*
     })*) => {
         impl Route {
             /// The route at a path below `/v3/rusd/`.
             fn own_at(path: &str) -> Option<Self> {
                 match path {
-                    $($($route => Some(Self { rpc: AnyRpc::Own(OwnRpc::$rpc), handler: unary!($function) }),)*)*
+                    $($($route => Some(Self { rpc: Rpc::$rpc, handler: unary!($function) }),)*)*
                     _ => None,
                 }
             }
         }
+
+        macro_rules! own_calls { () => { $($(Rpc::$rpc)|*)|* }; }
     };
 }
 
@@ -130,7 +128,7 @@ macro_rules! routes {
         impl Route {
             pub(super) fn at(path: &str) -> Option<Self> {
                 match path {
-                    $($path => Some(Self { rpc: AnyRpc::Etcd(Rpc::$rpc), handler: $handler }),)*
+                    $($path => Some(Self { rpc: Rpc::$rpc, handler: $handler }),)*
                     _ => Self::own_at(path.strip_prefix("rusd/")?),
                 }
             }
@@ -139,6 +137,7 @@ macro_rules! routes {
         // A new call does not compile until it has a route, or is named here as one that etcd has none for.
         const _: fn(Rpc) = |rpc| match rpc {
             $(Rpc::$rpc)|* | Rpc::RangeStream | Rpc::HealthCheck | Rpc::HealthList | Rpc::HealthWatch => {}
+            own_calls!() => {}
         };
     };
 }
