@@ -78,7 +78,7 @@ fn facts(context: &Context, is_current: bool) -> Facts {
 impl InitialRoot {
     /// Reads the file, if one is set. A member with data may do without it, so that it can be deleted later.
     pub(crate) fn load(config: &Config) -> Result<Option<Arc<Self>>, String> {
-        let Some(path) = config.extensions().initial_root_password_file.clone() else {
+        let Some(path) = config.auth.initial_root_password_file.clone() else {
             return Ok(None);
         };
         match usable_password(&path, config) {

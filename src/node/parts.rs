@@ -144,40 +144,37 @@ impl Parts {
     #[rustfmt::skip]
     pub(crate) fn of(config: Config) -> Self {
         let (request_timeout, local_address) = (config.request_timeout(), config.local_address());
-        // A program may also have changed the field.
-        let version = (config.reported_version, config.given_version().is_some());
-        let rusd_settings::Extensions {
-            is_version_given: _, read_mode, usage, memory_limit_bytes, leader_priority, adopts_etcd_data, backup,
-            has_console, readyz_peer_links, auto_membership, log_compression, default_reader_threads, assumes_no_copy,
-            compressed_prefixes, initial_root_password_file: _,
-        } = config.extensions().clone();
         let Config {
             member, listen, tls, cluster, raft, log, storage, compaction, limits, auth, watch, logging: _, operations,
-            values, metrics, gates, reported_version, as_given: _,
+            values, metrics, gates, reported_version, is_version_given, backup, usage, as_given: _,
         } = config;
-        let rusd_settings::Member { name, data_dir, wal_dir } = member;
+        let (has_console, memory_limit_bytes) = (listen.has_console, limits.memory_bytes);
+        let auto_membership = cluster.auto_membership.clone();
+        let readyz_peer_links = listen.readyz_peer_links || auto_membership.is_some();
+        let rusd_settings::Member { name, data_dir, wal_dir, adopts_etcd_data } = member;
         let election_ms = millis(raft.election_timeout);
         let (limits, reader_threads, mvcc) = limit_parts(limits, election_ms, request_timeout, &gates);
         let facts = facts(reported_version, &limits, &gates);
+        let members = members_parts(&name, &cluster, reported_version, raft.leader_priority);
         let actors = ActorParts {
-            raft: raft_parts(raft, read_mode == rusd_settings::ReadMode::Lease, &gates),
-            vetting: vetting(assumes_no_copy),
+            vetting: vetting(raft.assumes_no_copy),
+            raft: raft_parts(raft, &gates),
             mvcc,
-            reader_threads: (Some(reader_threads) != default_reader_threads).then_some(reader_threads as usize),
+            reader_threads: reader_threads.map(|it| it as usize),
             watch: watch_config(watch),
             lease: lease_config(election_ms, request_timeout, &gates),
             compactor: compactor_config(compaction),
             checks_ms: checks_ms(&cluster, &gates),
-            members: members_parts(&name, &cluster, reported_version, leader_priority),
+            members,
         };
-        let requests = request_parts(version, limits, usage, &cluster, &gates);
-        let peers = peer_parts(&name, &cluster, &tls, &gates, compressed_prefixes);
+        let requests = request_parts((reported_version, is_version_given), limits, usage, &cluster, &gates);
+        let peers = peer_parts(&name, &cluster, &tls, &gates);
         let (own_urls, archive) = (cluster.own_peer_urls(&name).clone(), backup.as_ref().map(|it| it.location.clone()));
         let gate = start_gate::Gate::new(own_urls, data_dir.clone(), adopts_etcd_data, archive);
         let node = NodeParts {
             backup: backup.map(|config| backup_parts(config, &requests)),
+            disk: disk_settings(storage, &cluster, &requests.limits, log.compression),
             log,
-            disk: disk_settings(storage, &cluster, &requests.limits, log_compression),
             bootstrap: bootstrap_parts(name, cluster, gate, &requests, &peers),
             actors,
             requests,
@@ -195,7 +192,7 @@ impl Parts {
             memory_limit_bytes,
             adopts_etcd_data,
             has_console,
-            readyz_peer_links: readyz_peer_links || auto_membership.is_some(),
+            readyz_peer_links,
             auto_membership,
             operations: (operations, values),
             node,
@@ -300,7 +297,6 @@ fn peer_parts(
     cluster: &rusd_settings::Cluster,
     tls: &rusd_settings::Tls,
     gates: &FeatureGates,
-    compressed_prefixes: Vec<String>,
 ) -> PeerParts {
     PeerParts {
         urls: cluster.own_peer_urls(name).to_strings(),
@@ -320,7 +316,7 @@ fn peer_parts(
         compares_at_start: gates.enabled(Gate::InitialCorruptCheck),
         history: 0,
         token: cluster.token.clone(),
-        compressed_prefixes,
+        compressed_prefixes: cluster.compressed_prefixes.clone(),
     }
 }
 
@@ -343,7 +339,7 @@ fn vetting(has_no_copy: bool) -> VettingConfig {
     }
 }
 
-fn raft_parts(raft: rusd_settings::Raft, read_lease: bool, gates: &FeatureGates) -> RaftParts {
+fn raft_parts(raft: rusd_settings::Raft, gates: &FeatureGates) -> RaftParts {
     let rusd_settings::Raft {
         heartbeat_interval,
         election_timeout,
@@ -351,6 +347,9 @@ fn raft_parts(raft: rusd_settings::Raft, read_lease: bool, gates: &FeatureGates)
         initial_election_tick_advance,
         catch_up_entries,
         inline_append,
+        read_mode,
+        leader_priority: _,
+        assumes_no_copy: _,
     } = raft;
     RaftParts {
         heartbeat_ms: millis(heartbeat_interval),
@@ -360,7 +359,7 @@ fn raft_parts(raft: rusd_settings::Raft, read_lease: bool, gates: &FeatureGates)
         catch_up_entries,
         inline_append,
         priority_requests: gates.enabled(Gate::PriorityRequest),
-        read_lease,
+        read_lease: read_mode == rusd_settings::ReadMode::Lease,
     }
 }
 
@@ -370,7 +369,7 @@ fn limit_parts(
     election_ms: u64,
     request_timeout: Duration,
     gates: &FeatureGates,
-) -> (Limits, u32, MvccConfig) {
+) -> (Limits, Option<u32>, MvccConfig) {
     let tunable = Arc::new(ArcSwap::from_pointee(tunable(&limits)));
     let rusd_settings::Limits {
         quota_bytes: _,
@@ -380,6 +379,7 @@ fn limit_parts(
         max_request_bytes,
         warning_unary_request_duration: _,
         warning_apply_duration,
+        memory_bytes: _,
     } = limits;
     let limits = Limits {
         min_lease_ttl_s: min_lease_ttl_s(election_ms),

@@ -57,6 +57,8 @@ pub(super) fn bind_all(
     budget: &'static MemoryBudget,
 ) -> Result<(Listeners, ServeOptions, Arc<Origins>), ServeError> {
     let Listen {
+        has_console: _,
+        readyz_peer_links: _,
         client_urls,
         client_http_urls,
         peer_urls,

@@ -11,9 +11,9 @@ use std::path::Path;
 /// Restores the member if that is configured and it has no data. Returns the ID of the claim of its new timeline.
 /// The process may exit meanwhile, because the next start discards an unfinished restore.
 pub(super) async fn if_empty(config: Config) -> Result<Option<u64>, ServeError> {
-    let is_manual = config.extensions().auto_membership.is_none();
+    let is_manual = config.cluster.auto_membership.is_none();
     if !config
-        .backup()
+        .backup.as_ref()
         .is_some_and(|it| it.restore_if_empty && is_manual)
         // That data may be newer than the archive. The start gate refuses an empty member beside it.
         || nearby::stopped_rusd(&config.member.data_dir).is_some()

@@ -164,7 +164,7 @@ fn every_size_takes_a_unit_in_a_flag_and_in_the_file() {
         "--watch-ring-bytes=010",
         "--max-request-bytes=2 mb",
     ]);
-    assert_eq!(config.extensions().memory_limit_bytes, Some(3 << 29));
+    assert_eq!(config.limits.memory_bytes, Some(3 << 29));
     assert_eq!(
         (config.watch.ring_bytes, config.limits.max_request_bytes),
         (8, 2_000_000)

@@ -31,6 +31,7 @@ pub fn open(
     data_dir: &DataDir,
 ) -> Result<Log, DiskError> {
     let RaftLog {
+        compression: _,
         segment_bytes: configured,
         unsafe_no_fsync,
     } = config;

@@ -18,6 +18,8 @@ pub struct Auth {
     pub token: AuthToken,
     /// The cost of new hashes, from 4 to 31.
     pub bcrypt_cost: u32,
+    /// `--initial-root-password-file`, if it is set.
+    pub initial_root_password_file: Option<std::path::PathBuf>,
 }
 
 /// `--auth-token`.
@@ -58,7 +60,9 @@ pub(super) fn auth(settings: &mut Settings) -> Result<Auth, ConfigError> {
         )));
         bcrypt_cost = BCRYPT_COST_DEFAULT;
     }
+    let root_file: String = settings.get("initial-root-password-file")?;
     Ok(Auth {
+        initial_root_password_file: (!root_file.is_empty()).then(|| root_file.into()),
         token: token.map_err(|reason| settings.bad("auth-token", reason))?,
         bcrypt_cost,
     })

@@ -1,8 +1,8 @@
 //! What differs between the configuration in force and one that is read later, and which of that a running member can
 //! take over.
 
+use super::flags;
 use super::settings::{Settings, show_value};
-use super::{Extensions, flags};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -26,8 +26,6 @@ pub(super) const RELOADABLE: &[&str] = &[
 #[derive(Clone, PartialEq)]
 pub struct Values {
     shown: BTreeMap<&'static str, String>,
-    /// Stored here only because [`Config`](super::Config) cannot get a new field.
-    pub(super) extensions: Extensions,
 }
 
 /// A setting that has another value now.
@@ -44,14 +42,13 @@ pub struct Change {
 }
 
 impl Values {
-    pub(super) fn of(settings: &Settings, extensions: Extensions) -> Self {
+    pub(super) fn of(settings: &Settings) -> Self {
         let shown = flags::all().filter_map(|flag| {
             let value = show_value(flag, settings.value(flag.name)?);
             Some((flag.name, value.trim_matches('"').to_owned()))
         });
         Self {
             shown: shown.collect(),
-            extensions,
         }
     }
 

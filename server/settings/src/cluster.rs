@@ -55,6 +55,10 @@ pub struct Cluster {
     pub compare_user: Option<User>,
     /// Whether `initial` is this member alone because nobody has named others: then it follows the name and the URLs.
     pub(super) follows_name: bool,
+    /// `--auto-membership`, if it is set.
+    pub auto_membership: Option<crate::AutoMembership>,
+    /// `--peer-compress-prefixes`. An empty prefix covers all keys.
+    pub compressed_prefixes: Vec<String>,
 }
 
 choice! {

@@ -88,7 +88,7 @@ fn is_local(url: &EtcdUrl) -> bool {
 
 /// Checks the other settings, and takes this member's peer URLs from its entry in the list.
 pub(super) fn apply(settings: &Settings, config: &mut Config) -> Result<(), ConfigError> {
-    let Some(auto) = config.extensions().auto_membership.clone() else {
+    let Some(auto) = config.cluster.auto_membership.clone() else {
         return Ok(());
     };
     let rule = |text: &str| Err(ConfigError::Rule(format!("--auto-membership {text}")));

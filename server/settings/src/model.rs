@@ -51,6 +51,12 @@ pub struct Config {
     pub gates: FeatureGates,
     /// The version of etcd that clients are to see.
     pub reported_version: ReportedVersion,
+    /// Whether `--report-version` is set, even if to its default.
+    pub is_version_given: bool,
+    /// The continuous backup, if there is one.
+    pub backup: Option<super::Backup>,
+    /// Usage by prefix and client.
+    pub usage: super::Usage,
     /// Settings that the startup line tells as they were given.
     pub as_given: BTreeMap<&'static str, serde_json::Value>,
     /// What a configuration that is read later is compared with.
@@ -63,13 +69,6 @@ impl Config {
     pub fn request_timeout(&self) -> Duration {
         Duration::from_secs(5) + 2 * self.raft.election_timeout
     }
-
-    /// `--report-version`, if it is set or a program has changed the field. Without it, a member may report the version
-    /// of its cluster.
-    pub fn given_version(&self) -> Option<ReportedVersion> {
-        let is_changed = self.reported_version != ReportedVersion::DEFAULT;
-        (self.extensions().is_version_given || is_changed).then_some(self.reported_version)
-    }
 }
 
 /// This member: what `--name`, `--data-dir` and `--wal-dir` say.
@@ -81,6 +80,8 @@ pub struct Member {
     pub data_dir: PathBuf,
     /// The directory of the log, if it is not inside the data directory.
     pub wal_dir: Option<PathBuf>,
+    /// `--adopt-etcd-data`.
+    pub adopts_etcd_data: bool,
 }
 
 /// What to listen on, and what a connection may do.
@@ -110,6 +111,10 @@ pub struct Listen {
     pub keepalive_min_time: Option<Duration>,
     /// The server's own pings; none: the gRPC library's default.
     pub keepalive: Option<KeepAlive>,
+    /// `--enable-console`.
+    pub has_console: bool,
+    /// `--readyz-peer-links`.
+    pub readyz_peer_links: bool,
 }
 
 /// A list of names that are allowed.
@@ -136,6 +141,12 @@ pub struct Raft {
     pub catch_up_entries: u64,
     /// Whether the Raft thread may write the log itself when it is idle and the sole voter.
     pub inline_append: bool,
+    /// `--read-mode`.
+    pub read_mode: ReadMode,
+    /// `--leader-priority`.
+    pub leader_priority: u32,
+    /// `--assume-no-copy`.
+    pub assumes_no_copy: bool,
 }
 
 choice! {
@@ -155,6 +166,8 @@ pub struct RaftLog {
     pub segment_bytes: u64,
     /// Whether to go on without waiting for the disk.
     pub unsafe_no_fsync: bool,
+    /// Whether `--raft-log-compression` asks for compression. None with `auto`.
+    pub compression: Option<bool>,
 }
 
 choice! {
@@ -227,8 +240,8 @@ pub struct Limits {
     pub quota_bytes: Option<u64>,
     /// Share of the quota at which NOSPACE is cleared; none: by an operator alone.
     pub nospace_clear_percent: Option<u32>,
-    /// Threads for large reads.
-    pub reader_threads: u32,
+    /// `--reader-threads`, if it is set. Otherwise their number follows the CPUs.
+    pub reader_threads: Option<u32>,
     /// Most operations in a transaction.
     pub max_txn_ops: u32,
     /// Largest request, as it is on the wire.
@@ -237,6 +250,8 @@ pub struct Limits {
     pub warning_unary_request_duration: Duration,
     /// Time above which applying an entry is logged as slow.
     pub warning_apply_duration: Duration,
+    /// `--memory-limit`, if it is set.
+    pub memory_bytes: Option<u64>,
 }
 
 /// The server's own pings.

@@ -40,7 +40,7 @@ pub(super) fn check_members(config: &Config, archived: &[Member]) -> Result<()> 
                 .all(|one| all.iter().any(|other| is_same(one, other)))
     };
     if contains(&own, archived)
-        || config.extensions().auto_membership.is_some() && contains(archived, &own)
+        || config.cluster.auto_membership.is_some() && contains(archived, &own)
     {
         return Ok(());
     }

@@ -45,7 +45,7 @@ pub(crate) fn sole_member(config: &Config) -> Option<Member> {
 
 /// Logs each one, and shows it in a metric. The member still starts: it may have run like this for long.
 pub(crate) fn report(config: &Config) {
-    let Some(backup) = config.backup() else {
+    let Some(backup) = config.backup.as_ref() else {
         return;
     };
     let identity = backup.identity.as_ref().and_then(|_| {
@@ -55,7 +55,7 @@ pub(crate) fn report(config: &Config) {
             Err(error) => Some(error.text),
         }
     });
-    let restores_alone = backup.restore_if_empty && config.extensions().auto_membership.is_none();
+    let restores_alone = backup.restore_if_empty && config.cluster.auto_membership.is_none();
     let members = (restores_alone && sole_member(config).is_none()).then(|| {
         "--restore-if-empty restores only a new single-member cluster, so this member would not start without its \
          data: remove the flag, or list only this member in --initial-cluster with --initial-cluster-state=new"

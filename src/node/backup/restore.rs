@@ -46,7 +46,7 @@ fn with_archive<T>(
     config: &Config,
     work: impl FnOnce(&Store, &mut Archive<'_>) -> Result<T>,
 ) -> Result<T> {
-    let backup = config.backup().ok_or("--backup-url is not set")?;
+    let backup = config.backup.as_ref().ok_or("--backup-url is not set")?;
     let keys = Identities::read_all(&backup.identities)?;
     let store = Store::open(&backup.location, Access::Restore)?.with_notice(|text| warn!("{text}"));
     let scratch = &config.member.data_dir;
@@ -88,7 +88,7 @@ pub(in crate::node) fn list(config: &Config) -> Result<Listing> {
         }
         let no_point = "it has no restorable point: run `rusdutl backup verify URL`";
         let mut timeline = archive.outline().windows().pop().ok_or(no_point)?.timeline;
-        if config.backup().is_some_and(|it| it.restore_if_empty) {
+        if config.backup.as_ref().is_some_and(|it| it.restore_if_empty) {
             std::fs::create_dir_all(&config.member.data_dir)?;
             timeline = line::choose(config, archive)?;
         }
@@ -150,7 +150,7 @@ pub(in crate::node) fn together(
 }
 
 fn url(config: &Config) -> Option<String> {
-    config.backup().map(|it| it.location.to_string())
+    config.backup.as_ref().map(|it| it.location.to_string())
 }
 
 /// The time by the member's clock or by the store's, whichever is earlier.
@@ -209,7 +209,7 @@ fn source(
 
 /// The new timeline follows only the one that was restored. Any other line stays open.
 fn descent(config: &Config, archive: &Archive<'_>, source: u32, through: u64) -> Descent {
-    let retention = config.backup().and_then(|it| it.retention);
+    let retention = config.backup.as_ref().and_then(|it| it.retention);
     let mut descent = Descent::new(retention.map(crate::node::millis));
     descent.inherit(archive.lines(), archive.outline(), source, through);
     descent
@@ -220,7 +220,7 @@ fn provenance(config: &Config, (source, through): (&Claim, u64), own: &Claim) ->
     let mut provenance = Provenance::default();
     provenance.note(Tie::Inherited, source, through);
     provenance.note(Tie::Own, own, own.start.point.index);
-    if let Some(backup) = config.backup() {
+    if let Some(backup) = config.backup.as_ref() {
         provenance.note_archive(Provenance::archive_id(&backup.location));
     }
     provenance

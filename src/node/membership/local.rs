@@ -42,7 +42,7 @@ impl Membership {
             owner,
             self.config.log.clone(),
             &start,
-            survey.inheritance(self.config.extensions().log_compression),
+            survey.inheritance(self.config.log.compression),
         )
     }
 

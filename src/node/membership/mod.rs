@@ -90,7 +90,7 @@ fn core_config(
         has_discovery: settings.discovery.is_some(),
         doubts_callers: settings.token.is_empty() && tls::accepts_clients_as_peers(&config.tls),
         lacks_a_volume: files.lacks_a_volume(),
-        archive: config.backup().map(|backup| ArchiveRules {
+        archive: config.backup.as_ref().map(|backup| ArchiveRules {
             restores: backup.restore_if_empty,
             quiet_ms: rusd_backup::silence_ms(millis(backup.interval)),
         }),

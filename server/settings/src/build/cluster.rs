@@ -53,6 +53,8 @@ pub(super) fn cluster(settings: &Settings, name: &str) -> Result<Cluster, Config
     };
     let token: String = settings.get("initial-cluster-token")?;
     Ok(Cluster {
+        auto_membership: crate::membership::read(settings)?,
+        compressed_prefixes: compressed_prefixes(settings)?,
         advertise_client_urls,
         advertise_peer_urls,
         initial,
@@ -75,6 +77,15 @@ pub(super) fn cluster(settings: &Settings, name: &str) -> Result<Cluster, Config
 fn learners_max(settings: &Settings) -> Result<u32, ConfigError> {
     let learners_max: i64 = settings.get("max-learners")?;
     u32::try_from(learners_max).map_err(|_| settings.bad("max-learners", "it must be at least 0"))
+}
+
+fn compressed_prefixes(settings: &Settings) -> Result<Vec<String>, ConfigError> {
+    let prefixes: Vec<String> = settings.get("peer-compress-prefixes")?;
+    // A stray comma must not select all keys.
+    let prefixes = prefixes.into_iter().filter(|it| !it.is_empty());
+    Ok(prefixes
+        .map(|it| if it == "*" { String::new() } else { it })
+        .collect())
 }
 
 pub(super) fn raft(settings: &Settings) -> Result<Raft, ConfigError> {
@@ -100,6 +111,9 @@ pub(super) fn raft(settings: &Settings) -> Result<Raft, ConfigError> {
         )));
     }
     Ok(Raft {
+        read_mode: settings.get("read-mode")?,
+        leader_priority: settings.get("leader-priority")?,
+        assumes_no_copy: settings.get("assume-no-copy")?,
         heartbeat_interval: Duration::from_millis(heartbeat_ms),
         election_timeout: Duration::from_millis(election_ms),
         pre_vote: settings.get("pre-vote")?,
@@ -120,7 +134,9 @@ pub(super) fn log(settings: &Settings) -> Result<RaftLog, ConfigError> {
             ),
         ));
     }
+    let compression: String = settings.get("raft-log-compression")?;
     Ok(RaftLog {
+        compression: (compression != "auto").then(|| compression == "lz4"),
         segment_bytes,
         unsafe_no_fsync: settings.get("unsafe-no-fsync")?,
     })

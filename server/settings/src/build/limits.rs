@@ -49,7 +49,10 @@ pub(super) fn limits(settings: &mut Settings) -> Result<Limits, ConfigError> {
     Ok(Limits {
         quota_bytes,
         nospace_clear_percent: (clear_percent > 0).then_some(clear_percent),
-        reader_threads,
+        reader_threads: settings
+            .is_given("reader-threads")
+            .then_some(reader_threads),
+        memory_bytes: crate::memory::limit_bytes(settings)?,
         max_txn_ops: settings.get("max-txn-ops")?,
         max_request_bytes,
         warning_unary_request_duration: settings

@@ -28,6 +28,7 @@ pub(super) fn member(settings: &mut Settings) -> Result<Member, ConfigError> {
     }
     let wal_dir: String = settings.get("wal-dir")?;
     Ok(Member {
+        adopts_etcd_data: settings.get("adopt-etcd-data")?,
         name,
         data_dir: PathBuf::from(data_dir),
         wal_dir: Some(PathBuf::from(wal_dir)).filter(|dir| !dir.as_os_str().is_empty()),
@@ -67,6 +68,8 @@ pub(super) fn listen(settings: &Settings) -> Result<Listen, ConfigError> {
     let interval = settings.unless_zero("grpc-keepalive-interval")?;
     let timeout = settings.unless_zero("grpc-keepalive-timeout")?;
     Ok(Listen {
+        has_console: settings.get("enable-console")?,
+        readyz_peer_links: settings.get("readyz-peer-links")?,
         client_urls,
         client_http_urls,
         peer_urls,

@@ -59,8 +59,11 @@ pub(super) fn build(settings: &mut Settings) -> Result<Config, ConfigError> {
         metrics,
         gates,
         reported_version,
+        is_version_given: !settings.get::<String>("report-version")?.is_empty(),
+        backup: super::backup::backup(settings)?,
+        usage: super::usage::usage(settings)?,
         as_given: summary::as_given(settings),
-        values: super::Values::of(settings, super::Extensions::of(settings)?),
+        values: super::Values::of(settings),
     };
     super::membership::apply(settings, &mut config)?;
     Ok(config)
