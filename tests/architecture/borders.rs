@@ -106,8 +106,8 @@ const BORDERS: &[Border] = &[
     Border {
         name: "rusd_consistency",
         outside: SERVER,
-        // The second one keeps public items of earlier releases. The third calls pure functions only.
-        home: &["src/node/", "server/peer/src/standalone.rs", "server/peer/src/comparison.rs"],
+        // The second one calls pure functions only.
+        home: &["src/node/", "server/peer/src/comparison.rs"],
         why: "only the node knows concrete actors",
     },
     Border { name: "rusd_members", outside: SERVER, home: WIRING, why: "only the node knows concrete actors" },

@@ -82,7 +82,6 @@ const TIMERS: &[(&str, usize, &str)] = &[
     ("server/peer/src/remote/probe.rs", 1, "probes one peer"),
     ("server/peer/src/snapshot/pins.rs", 1, "limits the rate of pages"),
     ("server/peer/src/snapshot/receive.rs", 1, "lets one response leave before a restart in place"),
-    ("server/peer/src/standalone.rs", 2, "the clock of a core for programs without its actor"),
     ("server/peer/src/stream.rs", 1, "the heartbeats of one stream"),
     ("server/net/src/tls/recheck.rs", 1, "polls the CA bundles and revocation lists for open connections"),
     ("server/rpc/src/grpc/otlp.rs", 1, "batches spans"),

@@ -323,16 +323,6 @@ impl Context {
     pub async fn propose_own(&self, request: impl Proposal) -> Result<(), EtcdError> {
         Consensus::of(self).propose(request).await.map(drop)
     }
-
-    /// Raises the alarm that a member's data differs from that of the others.
-    pub async fn report_corruption(&self, member: MemberId) -> Result<(), EtcdError> {
-        let alarm = pb::AlarmRequest {
-            action: pb::alarm_request::AlarmAction::Activate as i32,
-            member_id: member.0,
-            alarm: pb::AlarmType::Corrupt as i32,
-        };
-        Consensus::of(self).propose(alarm).await.map(drop)
-    }
 }
 
 /// Tells an actor something that it answers, and waits for the answer. It also waits at a full port.

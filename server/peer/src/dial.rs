@@ -93,6 +93,16 @@ pub async fn get(
     timeout: Duration,
 ) -> Result<(StatusCode, HeaderMap, Bytes), DialError> {
     let question = compose(HeaderMap::new(), url, Method::GET, path, body)?;
+    exchange(connector, url, question, timeout).await
+}
+
+/// Sends a request on a new connection, and reads its small response.
+pub(super) async fn exchange(
+    connector: &Connector,
+    url: &EtcdUrl,
+    question: Request<Full<Bytes>>,
+    timeout: Duration,
+) -> Result<(StatusCode, HeaderMap, Bytes), DialError> {
     let response = request(connector, url, question, timeout).await?;
     let (status, headers) = (response.status(), response.headers().clone());
     Ok((status, headers, small_body(response).await?))

@@ -11,7 +11,7 @@ use super::{dial, greeting, handshake, position};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::header::HOST;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use rusd_messages::start_gate::{Answer, CALLERS_MAX, Running};
 use rusd_messages::{ClusterId, MemberId};
 use rusd_net::tls::Connector;
@@ -169,9 +169,11 @@ impl EarlyPort {
         needs_leader: impl Fn(&Running) -> bool,
     ) -> (Answer, Option<Found>) {
         let urls: Urls = urls.parse().unwrap_or_default();
-        let responses = join_all(urls.iter().map(|it| self.question(connector, it))).await;
+        let headers = HeaderMap::from_iter([(HEADER, self.process.clone())]);
+        let question = |url| join::request(connector, url, headers.clone(), TIMEOUT);
+        let responses = join_all(urls.iter().map(question)).await;
         for (url, response) in urls.iter().zip(responses) {
-            let Some(response) = response else { continue };
+            let Ok(response) = response else { continue };
             if let Some(standing) = response.1.get(HEADER) {
                 let answer = standing.to_str().ok().and_then(parse_standing);
                 return (answer.unwrap_or(Answer::Opening), None);
@@ -192,18 +194,6 @@ impl EarlyPort {
             return (Answer::Running(running), Some(found));
         }
         (Answer::Silent, None)
-    }
-
-    async fn question(
-        &self,
-        connector: &Connector,
-        url: &EtcdUrl,
-    ) -> Option<(StatusCode, HeaderMap, Bytes)> {
-        let headers = HeaderMap::from_iter([(HEADER, self.process.clone())]);
-        let request = dial::compose(headers, url, Method::GET, "/members", Bytes::new()).ok()?;
-        let response = dial::request(connector, url, request, TIMEOUT).await.ok()?;
-        let (status, headers) = (response.status(), response.headers().clone());
-        Some((status, headers, dial::small_body(response).await.ok()?))
     }
 }
 

@@ -3,7 +3,7 @@
 use super::neighbours::{Misfit, Newcomer, meet};
 use super::{Survey, dial, early_port, handshake};
 use bytes::Bytes;
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, Method, StatusCode};
 use rusd_messages::start_gate::already_bootstrapped;
 use rusd_messages::{ClusterId, MemberId};
 use rusd_net::Retries;
@@ -137,7 +137,7 @@ async fn fetch(connector: &Connector, urls: &[&EtcdUrl]) -> Result<Found, JoinEr
         let mut last = "--initial-cluster lists no other member".to_owned();
         let mut unresolved = None;
         for url in urls {
-            last = match dial::get(connector, url, "/members", Bytes::new(), TIMEOUT).await {
+            last = match request(connector, url, HeaderMap::new(), TIMEOUT).await {
                 Ok(response) => match read(response) {
                     Ok(found) => return Ok(found),
                     Err(reason) => reason,
@@ -216,8 +216,19 @@ pub(super) async fn ask(
     url: &EtcdUrl,
     timeout: Duration,
 ) -> Result<Found, String> {
-    let answered = dial::get(connector, url, "/members", Bytes::new(), timeout);
+    let answered = request(connector, url, HeaderMap::new(), timeout);
     read(answered.await.map_err(|error| error.to_string())?)
+}
+
+/// Sends `GET /members` with these headers.
+pub(super) async fn request(
+    connector: &Connector,
+    url: &EtcdUrl,
+    headers: HeaderMap,
+    timeout: Duration,
+) -> Result<(StatusCode, HeaderMap, Bytes), dial::DialError> {
+    let request = dial::compose(headers, url, Method::GET, "/members", Bytes::new())?;
+    dial::exchange(connector, url, request, timeout).await
 }
 
 pub(super) fn read(

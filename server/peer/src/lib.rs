@@ -21,7 +21,7 @@
 //! | `dial` | connections |
 //! | `events` | the log lines about peers and the membership that scripts wait for |
 //! | `snapshot` | the whole state, for a member that is too far behind |
-//! | `comparison`, `standalone` | the hashes for the corruption checks; those checks without their actor |
+//! | `comparison` | the hashes for the corruption checks |
 //! | `join`, `neighbours` | a member without data looks for its cluster, and whether it fits in |
 //! | `early_port` | the questions of the start gate, and the peer port before the member runs |
 //! | `survey` | the apply mode and version that a new member takes over |
@@ -74,7 +74,6 @@ mod routes;
 mod server;
 mod shared;
 pub mod snapshot;
-mod standalone;
 mod stream;
 mod survey;
 #[cfg(test)]
@@ -105,7 +104,6 @@ pub use responses::PeerBody;
 pub use server::Arrival;
 pub use server::{MESSAGES_BYTES_MAX, PeerServer};
 pub use shared::Shared;
-pub use standalone::{blame, watch_compactions, watch_newest};
 pub use stream::{Incoming, Kind};
 pub use survey::Survey;
 pub use trust::poll_former_peers;

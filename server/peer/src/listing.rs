@@ -1,11 +1,10 @@
 //! The members and pins that other members list. A member that is behind recognizes its callers by them.
 
 use super::position::Position;
+use super::remote::Remote;
 use super::shared::Shared;
-use super::{credential, dial, join};
-use bytes::Bytes;
+use super::{credential, join};
 use futures_util::future::join_all;
-use http::Method;
 use rusd_messages::peer_keys::PublicKey;
 use rusd_messages::{MemberId, Seldom};
 use rusd_net::discovery;
@@ -76,13 +75,16 @@ impl Listing {
         Some(all.find(|it| it.id == member.0)?.peer_urls.clone())
     }
 
-    pub(super) fn pin_of(&self, member: MemberId) -> Option<PublicKey> {
-        let state = self.state();
-        state
+    /// Gives a peer the newest pin that another member lists for it.
+    pub(super) fn report_pin(&self, peer: &Remote) {
+        let pin = self
+            .state()
             .lists
             .iter()
-            .find_map(|it| it.pins.get(&member))
-            .copied()
+            .find_map(|it| it.pins.get(&peer.id).copied());
+        if let Some(key) = pin {
+            peer.note_reported(key);
+        }
     }
 
     /// Asks the known members in the background, and then calls `done`. If that is for an `unknown` caller and none of
@@ -146,17 +148,14 @@ async fn ask_all(shared: &Shared, urls: &[EtcdUrl]) -> Vec<List> {
 async fn ask(shared: &Shared, url: &EtcdUrl) -> Option<List> {
     let identity = &shared.identity;
     let headers = identity.of_unsigned_request();
-    let request = dial::compose(headers, url, Method::GET, "/members", Bytes::new()).ok()?;
-    let response = dial::request(&identity.connector, url, request, shared.dial_timeout);
+    let response = join::request(&identity.connector, url, headers, shared.dial_timeout);
     let response = response.await.ok()?;
-    let (status, headers) = (response.status(), response.headers().clone());
-    let position = Position::of(&headers).unwrap_or_default();
-    let pins = credential::read_pins(&headers);
-    let found = join::read((status, headers, dial::small_body(response).await.ok()?)).ok()?;
-    let histories = position.history.zip(shared.connections.history());
+    let position = Position::of(&response.1).unwrap_or_default();
+    let pins = credential::read_pins(&response.1);
+    let found = join::read(response).ok()?;
     let is_peer = found.cluster == identity.cluster
         && position.member != identity.member.0
-        && histories.is_none_or(|(theirs, own)| theirs == own);
+        && shared.may_share_history(&position);
     is_peer.then_some(List {
         applied: position.applied,
         members: found.members,

@@ -162,9 +162,8 @@ impl Peers {
     pub(super) fn refresh_listing(self: &Arc<Self>, unknown: Option<MemberId>) {
         let peers = self.clone();
         self.listing.refresh(&self.shared, unknown, move || {
-            for (id, peer) in peers.lock().iter() {
-                let pin = peers.listing.pin_of(*id);
-                pin.into_iter().for_each(|it| peer.remote.note_reported(it));
+            for peer in peers.lock().values() {
+                peers.listing.report_pin(&peer.remote);
             }
         });
     }
@@ -275,9 +274,7 @@ impl Peers {
             }
         }
         let remote = peers.get(&id)?.remote.clone();
-        if let Some(key) = self.listing.pin_of(id) {
-            remote.note_reported(key);
-        }
+        self.listing.report_pin(&remote);
         Some(remote)
     }
 

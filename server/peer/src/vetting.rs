@@ -216,10 +216,7 @@ impl Vetted {
 
     /// Whether a response is from a process of this peer. One without a position is taken for that.
     fn is_responder(&self, headers: &HeaderMap) -> bool {
-        let is_peer = |it: Position| {
-            let histories = it.history.zip(self.shared.connections.history());
-            it.member == self.id.0 && histories.is_none_or(|(theirs, own)| theirs == own)
-        };
+        let is_peer = |it: Position| it.member == self.id.0 && self.shared.may_share_history(&it);
         handshake::cluster(headers) == Some(self.shared.identity.cluster)
             && Position::of(headers).is_none_or(is_peer)
     }

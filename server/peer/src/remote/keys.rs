@@ -3,19 +3,15 @@
 use super::Remote;
 use crate::credential::{KEY, PROOF};
 use crate::stream::Kind;
-use crate::{dial, early_port, handshake};
-use bytes::Bytes;
+use crate::{early_port, handshake};
 use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
-use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use http::{HeaderMap, HeaderValue, StatusCode};
 use rusd_messages::peer_keys::{Observed, PublicKey, Recorded};
 use rusd_proto::Incarnation;
-use rusd_settings::EtcdUrl;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The least time from the end of one call back to the next.
 const CALL_BACK_PAUSE_MS: u64 = 50;
-const URLS_MAX: usize = 16;
 
 #[derive(Debug, Default)]
 pub(super) struct Keys {
@@ -70,23 +66,15 @@ impl Remote {
     }
 
     async fn fetch_key(&self) {
-        let urls = lock(&self.urls).clone();
-        let requests = urls.iter().take(URLS_MAX).map(|it| self.key_at(it));
-        let mut requests: FuturesUnordered<_> = requests.collect();
-        while let Some(key) = requests.next().await {
-            if let Some(key) = key {
+        let (own, urls) = (&self.shared.identity, lock(&self.urls).clone());
+        let mut headers = own.of_unsigned_request();
+        early_port::ask_at_once(&mut headers);
+        let mut responses = self.shared.probe_all(&urls, &headers);
+        while let Some(response) = responses.next().await {
+            if let Some(key) = own.credential.key_of(self.id, &response) {
                 return lock(&self.keys.observed).shows(key);
             }
         }
-    }
-
-    async fn key_at(&self, url: &EtcdUrl) -> Option<PublicKey> {
-        let (own, timeout) = (&self.shared.identity, self.shared.dial_timeout);
-        let mut headers = own.of_unsigned_request();
-        early_port::ask_at_once(&mut headers);
-        let request = dial::compose(headers, url, Method::GET, dial::PROBE_PATH, Bytes::new());
-        let response = dial::request(&own.connector, url, request.ok()?, timeout).await;
-        own.credential.key_of(self.id, response.ok()?.headers())
     }
 
     /// Takes the pin that another member reports for this peer.

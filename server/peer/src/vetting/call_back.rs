@@ -1,19 +1,16 @@
 //! Finds out who answers at the peer URLs of a caller's member.
 
 use super::Vetted;
+use crate::handshake;
 use crate::position::Position;
-use crate::{dial, handshake};
-use bytes::Bytes;
 use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
-use http::{HeaderMap, Method};
+use http::HeaderMap;
 use rusd_messages::vetting::Found;
 use rusd_proto::Incarnation;
 use rusd_settings::EtcdUrl;
 
 /// How long a result is reused for the same caller. The dials of the streams can confirm it sooner.
 const REUSE_MS: u64 = 1_000;
-const URLS_MAX: usize = 16;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CallBack {
@@ -53,14 +50,12 @@ impl Vetted {
     }
 
     async fn find(&self, caller: Option<Incarnation>, urls: &[EtcdUrl]) -> Found {
-        let mut probes: FuturesUnordered<_> = urls
-            .iter()
-            .take(URLS_MAX)
-            .map(|it| self.probe(it))
-            .collect();
+        // The caller may have named the URLs, so they get no proof.
+        let headers = self.shared.identity.of_unsigned_request();
+        let mut probes = self.shared.probe_all(urls, &headers);
         let mut found = Found::Nobody;
         while let Some(response) = probes.next().await {
-            match response.filter(handshake::is_rusd) {
+            match Some(response).filter(handshake::is_rusd) {
                 Some(it) if handshake::incarnation(&it) == caller => return Found::Caller,
                 Some(it) if self.is_responder(&it) => found = Found::Twin,
                 Some(_) if found != Found::Twin => found = Found::Stranger,
@@ -68,19 +63,5 @@ impl Vetted {
             }
         }
         found
-    }
-
-    async fn probe(&self, url: &EtcdUrl) -> Option<HeaderMap> {
-        // The caller may have named the URL, so it gets no proof.
-        let request = dial::compose(
-            self.shared.identity.of_unsigned_request(),
-            url,
-            Method::GET,
-            dial::PROBE_PATH,
-            Bytes::new(),
-        );
-        let (connector, timeout) = (&self.shared.identity.connector, self.shared.dial_timeout);
-        let response = dial::request(connector, url, request.ok()?, timeout).await;
-        Some(response.ok()?.into_parts().0.headers)
     }
 }
