@@ -22,7 +22,11 @@ pub struct AuthParts {
 impl AuthParts {
     /// Reads the keys and starts the workers.
     pub fn load(config: rusd_settings::Auth, budget: &MemoryBudget) -> Result<Self, String> {
-        let rusd_settings::Auth { token, bcrypt_cost, initial_root_password_file: _ } = config;
+        let rusd_settings::Auth {
+            token,
+            bcrypt_cost,
+            initial_root_password_file: _,
+        } = config;
         let (kind, tokens, keys) = match token {
             AuthToken::None => (TokenKind::None, Tokens::None, None),
             AuthToken::Simple(ttl) => {
