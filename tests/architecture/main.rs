@@ -14,6 +14,7 @@
 //! size     lines of functions and files; columns
 //! habits   no stubs, no sleeping, no panics outside of an argued list
 //! paths    each path in these tables exists
+//! public   an item is pub only if another crate needs it
 //! targets  a target that runs no tests has none
 //! irreversible  files are deleted, truncated and moved only where docs/dev/irreversible.md says
 //! ```
@@ -30,6 +31,7 @@ mod layers;
 mod memory;
 mod modules;
 mod paths;
+mod public;
 mod purity;
 mod shells;
 mod size;
