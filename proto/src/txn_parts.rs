@@ -20,7 +20,7 @@ pub fn max() -> usize {
 }
 
 /// Whether a marshalled transaction has more parts than the limit. A short one is not looked at.
-pub fn are_too_many(txn: &[u8]) -> bool {
+pub(crate) fn are_too_many(txn: &[u8]) -> bool {
     txn.len() / 2 > max() && count(txn, 0) > max()
 }
 

@@ -25,7 +25,7 @@ const RENEWALS_MAX: usize = 50_000;
 type Key = (i64, Caller);
 type Waiter = oneshot::Sender<Result<Bytes, Status>>;
 
-pub struct KeepAlives {
+pub(crate) struct KeepAlives {
     cluster: Arc<Cluster>,
     pipelines: Arc<Pipelines>,
     /// Who waits for the next renewal. Each entry has a task.

@@ -20,19 +20,19 @@ pub static HANDLED: LazyLock<IntCounterVec> = LazyLock::new(|| {
         &LABELS,
     )
 });
-pub static WATCHERS_COALESCED: LazyLock<IntGauge> = LazyLock::new(|| {
+pub(crate) static WATCHERS_COALESCED: LazyLock<IntGauge> = LazyLock::new(|| {
     gauge(
         "etcd_grpc_proxy_watchers_coalescing_total",
         "Watchers that need no watch of their own on the cluster.",
     )
 });
-pub static EVENTS_COALESCED: LazyLock<IntCounter> = LazyLock::new(|| {
+pub(crate) static EVENTS_COALESCED: LazyLock<IntCounter> = LazyLock::new(|| {
     counter(
         "etcd_grpc_proxy_events_coalescing_total",
         "Events that the cluster did not have to send again.",
     )
 });
-pub static RENEWALS_COALESCED: LazyLock<IntCounter> = LazyLock::new(|| {
+pub(crate) static RENEWALS_COALESCED: LazyLock<IntCounter> = LazyLock::new(|| {
     counter(
         "rusd_proxy_keep_alives_coalesced_total",
         "Keep-alives that shared the renewal of another.",

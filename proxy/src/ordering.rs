@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use tonic::Status;
 
 #[derive(Default)]
-pub struct ReadOrder {
+pub(crate) struct ReadOrder {
     /// The highest revision in a response so far, or 0.
     newest: AtomicI64,
 }

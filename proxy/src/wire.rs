@@ -52,7 +52,7 @@ pub fn decode<M: Message + Default>(message: &Bytes) -> Result<M, Status> {
 }
 
 /// Decodes a message that has no prefix.
-pub fn unmarshal<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
+pub(crate) fn unmarshal<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
     M::decode(bytes)
         .map_err(|error| Status::internal(format!("grpc: error unmarshalling message: {error}")))
 }

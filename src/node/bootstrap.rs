@@ -31,7 +31,7 @@ pub enum BootstrapError {
 }
 
 /// What is configured about it.
-pub struct BootstrapParts {
+pub(crate) struct BootstrapParts {
     pub name: String,
     pub cluster: Cluster,
     pub newcomer: Newcomer,

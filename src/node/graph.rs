@@ -331,7 +331,7 @@ impl Graph {
     }
 
     /// Raft comes last, as it sets everything in motion.
-    pub fn start_raft(&self, raft: UnstartedRaft, threads: &Threads) -> io::Result<()> {
+    pub(crate) fn start_raft(&self, raft: UnstartedRaft, threads: &Threads) -> io::Result<()> {
         let ports = &self.ports;
         let links = raft::Links {
             apply: ports.mvcc.apply.clone(),

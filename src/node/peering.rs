@@ -29,7 +29,7 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 const QUESTIONS_QUEUE: usize = 16_384;
 
 /// See the module.
-pub struct Peering {
+pub(crate) struct Peering {
     pub(super) peers: Arc<Peers>,
     pins: Arc<Pins>,
     receiver: Arc<Receiver>,

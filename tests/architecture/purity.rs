@@ -8,7 +8,6 @@ use crate::tree::{Name, Source, Violation, names};
 /// A file, or a folder with everything below it.
 const CORES: &[&str] = &[
     "actors/backup/src/core/",
-    "actors/backup/src/brief.rs",
     "actors/backup/src/job.rs",
     "actors/backup/src/lineage.rs",
     "actors/backup/src/relation.rs",

@@ -16,7 +16,7 @@ use rusd_messages::compactor::CompactStepped;
 
 /// Bytes that the engine does not have yet, beyond which steps are skipped. Less than this lies between any two batches
 /// of an engine that keeps up; of a compaction alone it is some twenty thousand records.
-pub const UNWRITTEN_BYTES_MAX: usize = 512 << 10;
+pub(crate) const UNWRITTEN_BYTES_MAX: usize = 512 << 10;
 /// Consecutive steps to skip before one is made anyway. At etcd's pace, a thousand records every ten milliseconds, that
 /// still removes 25,000 a second: about as many as a saturated server writes.
 const SKIPPED_STEPS_MAX: u32 = 3;
@@ -84,7 +84,7 @@ pub struct Pacing {
 
 impl Pacing {
     /// Another pace, from the next step on.
-    pub fn set_pace(&mut self, pace: Pace) {
+    pub(crate) fn set_pace(&mut self, pace: Pace) {
         self.pace = pace;
     }
 

@@ -80,7 +80,7 @@ impl AutoCompaction {
     }
 
     /// Under another mode counting begins anew: samples that span one period would cut a longer one short.
-    pub fn set_mode(&mut self, mode: AutoMode) {
+    pub(crate) fn set_mode(&mut self, mode: AutoMode) {
         if std::mem::replace(&mut self.mode, mode) != mode {
             self.samples.clear();
             self.next_ms = None;

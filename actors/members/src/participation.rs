@@ -24,15 +24,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// How long a removed member keeps answering its peers, so that they learn that the removal is committed (PP-52).
-pub const LINGER_MS: u64 = 1_000;
+pub(crate) const LINGER_MS: u64 = 1_000;
 /// How long it keeps voting at most, while no quorum of the remaining voters has stored the removal.
 pub const REMOVAL_TIMEOUT_MS: u64 = 60_000;
 /// The pause between two polls of a former peer, while this member is the only voter.
 pub const POLL_MS: u64 = 1_000;
 /// The same once the cluster has more voters. The former peer is probably gone for good.
-pub const SLOW_POLL_MS: u64 = 30_000;
+pub(crate) const SLOW_POLL_MS: u64 = 30_000;
 /// How long the replay of the log may take to reveal the URLs of the peers.
-pub const REPLAY_TIMEOUT_MS: u64 = 60_000;
+pub(crate) const REPLAY_TIMEOUT_MS: u64 = 60_000;
 
 /// What a member knows of its peers at start.
 #[derive(Clone, Debug)]

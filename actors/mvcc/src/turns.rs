@@ -24,7 +24,7 @@ use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 
 /// Reads of one connection that may run. A client's further reads wait at the port, and do not arrive here.
-pub const READS_PER_CONNECTION_MAX: usize = 1024;
+pub(crate) const READS_PER_CONNECTION_MAX: usize = 1024;
 /// What replies in the making may hold together before large ones wait for each other.
 pub const HELD_BYTES_MAX: u64 = MemoryBudget::AMPLE.clients.reads as u64;
 /// Reads that hold less never wait for memory.
@@ -40,7 +40,7 @@ pub struct Turn<R> {
 }
 
 /// What turns need to know of a read.
-pub trait InTurns {
+pub(crate) trait InTurns {
     /// Whose turn it takes.
     fn reader(&self) -> ReaderId;
     /// The client that the reader belongs to.
@@ -67,7 +67,7 @@ impl InTurns for Delivery<Read> {
 
 /// The reads that wait for a thread.
 #[derive(Debug)]
-pub struct Turns<R> {
+pub(crate) struct Turns<R> {
     /// Those with an entry in `readers`, the next one first.
     clients: VecDeque<u64>,
     /// For each client, its connections with a read in `reads`, the next one first.

@@ -32,7 +32,7 @@ pub fn decode(entry: &Entry) -> Result<Option<ConfChangeV2>, Unreadable> {
 }
 
 /// The id under which the proposer of a membership change waits for it; a founder's has none.
-pub fn proposal_id(entry: &Entry) -> Option<RequestId> {
+pub(crate) fn proposal_id(entry: &Entry) -> Option<RequestId> {
     let (change, _) = RaftConfChange::read(&entry.data).ok()?;
     change.id.map(RequestId)
 }
@@ -58,7 +58,7 @@ fn of_one(kind: ConfChangeType, node_id: u64) -> ConfChangeV2 {
 }
 
 /// Whether this entry, once applied, takes the vote of `member`.
-pub fn takes_vote_of(entry: &Entry, member: MemberId) -> bool {
+pub(crate) fn takes_vote_of(entry: &Entry, member: MemberId) -> bool {
     decode(entry).is_ok_and(|change| {
         change.is_some_and(|change| {
             change
@@ -76,7 +76,7 @@ pub(crate) fn is_removal(entry: &Entry) -> bool {
 }
 
 /// Whether this entry, once applied, gives anyone but `me` a vote. An unreadable one counts as if it did.
-pub fn gives_others_a_vote(entry: &Entry, me: MemberId) -> bool {
+pub(crate) fn gives_others_a_vote(entry: &Entry, me: MemberId) -> bool {
     decode(entry).map_or(true, |change| {
         change.is_some_and(|change| {
             change

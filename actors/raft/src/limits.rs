@@ -6,10 +6,10 @@ use rusd_messages::{MemoryBudget, RaftBudget};
 const AMPLE: RaftBudget = MemoryBudget::AMPLE.raft;
 
 /// How far the commit index may run ahead of the applied one before proposals are turned down (G-11).
-pub const APPLY_GAP_MAX: u64 = 5_000;
+pub(crate) const APPLY_GAP_MAX: u64 = 5_000;
 
 /// The same for lease revocations under the feature gate `PriorityRequest` (G-11): they free what others wait for.
-pub const APPLY_GAP_PRIORITY_MAX: u64 = 10_000;
+pub(crate) const APPLY_GAP_PRIORITY_MAX: u64 = 10_000;
 
 /// Proposals of this member that may wait for their entry: ten times what a thousand busy clients need.
 pub const WAITING_MAX: usize = 16_384;
@@ -18,53 +18,39 @@ pub const WAITING_MAX: usize = 16_384;
 pub const HELD_BYTES_MAX: usize = AMPLE.held;
 
 /// Bytes that may be in the log without being committed, so that a leader without a quorum does not fill its memory.
-pub const UNCOMMITTED_BYTES_MAX: usize = AMPLE.uncommitted;
+pub(crate) const UNCOMMITTED_BYTES_MAX: usize = AMPLE.uncommitted;
 
 /// Entries of one append batch.
-pub const WRITE_BATCH_ENTRIES_MAX: usize = 4_096;
+pub(crate) const WRITE_BATCH_ENTRIES_MAX: usize = 4_096;
 
 /// Entries of one Apply batch: small enough that the state machine turns to other messages often.
-pub const APPLY_BATCH_ENTRIES_MAX: usize = 512;
+pub(crate) const APPLY_BATCH_ENTRIES_MAX: usize = 512;
 
 /// Entries handed to the state machine and not yet applied. Below [`APPLY_GAP_MAX`]: the gap is what callers
 /// see as an error, the credit is what bounds the queue.
 pub const APPLY_CREDIT_ENTRIES: usize = 2_048;
 
-/// Bytes of entries that are on disk and applied, yet kept in memory: followers and term look-ups are served
-/// from them without touching a file.
-pub const TAIL_KEEP_BYTES: usize = AMPLE.tail_keep;
-
-/// The same while the state machine has yet to get them. A member whose state machine lags for long reads them again.
+/// Bytes of entries that are on disk, and kept in memory while the state machine has yet to get them. A member whose
+/// state machine lags for long reads them again.
 pub const TAIL_UNAPPLIED_BYTES: usize = AMPLE.tail_unapplied;
 
-/// Entries that are kept for a member that is behind: ten seconds of full load. One that is further behind is sent a
-/// snapshot. Each takes 48 to 96 bytes of memory, and its own on disk.
-pub const LAG_ENTRIES_MAX: u64 = AMPLE.lag_entries as u64;
+/// Bytes of entries that are kept for a member that is behind. One that is further behind is sent a snapshot.
+pub(crate) const LAG_BYTES_MAX: u64 = 1 << 30;
 
-/// The same in bytes.
-pub const LAG_BYTES_MAX: u64 = 1 << 30;
+/// Bytes of entries that are kept for a member while a snapshot is sent to it. Beyond that, it needs another one.
+pub(crate) const SENDING_BYTES_MAX: u64 = 4 << 30;
 
-/// Entries that are kept while a snapshot is on its way to a member, which goes on behind it: a minute of full load.
-/// Should that take longer, it needs another one.
-pub const SENDING_ENTRIES_MAX: u64 = AMPLE.sending_entries as u64;
-
-/// The same in bytes.
-pub const SENDING_BYTES_MAX: u64 = 4 << 30;
-
-/// Entries that are retained for a backup that is behind. Beyond that, it starts again from a base snapshot.
-pub const BACKUP_ENTRIES_MAX: u64 = AMPLE.backup_entries as u64;
-
-/// The same in bytes.
-pub const BACKUP_BYTES_MAX: u64 = 1 << 30;
+/// Bytes of entries that are retained for a backup that is behind. Beyond that, it starts again from a base snapshot.
+pub(crate) const BACKUP_BYTES_MAX: u64 = 1 << 30;
 
 /// A truncation waits this long for entries that are written anyway; then it is written alone.
-pub const TRUNCATION_DELAY_MS_MAX: u64 = 1_000;
+pub(crate) const TRUNCATION_DELAY_MS_MAX: u64 = 1_000;
 
 /// Readies whose messages may wait for the disk. Only a stalled disk makes so many.
-pub const AFTER_PERSIST_MAX: usize = 1_024;
+pub(crate) const AFTER_PERSIST_MAX: usize = 1_024;
 
 /// Reads that may wait for a ReadIndex round.
-pub const READS_WAITING_MAX: usize = 65_536;
+pub(crate) const READS_WAITING_MAX: usize = 65_536;
 
 /// Rounds that a leader has in flight for urgent reads. Further reads share the next free one.
 pub(crate) const URGENT_ROUNDS_MAX: u64 = 64;
@@ -73,14 +59,14 @@ pub(crate) const URGENT_ROUNDS_MAX: u64 = 64;
 pub(crate) const URGENT_BATCH_MAX: usize = 1_024;
 
 /// A ReadIndex round is repeated after this long: a leader that has committed nothing in its term drops it.
-pub const READ_INDEX_RETRY_MS: u64 = 500;
+pub(crate) const READ_INDEX_RETRY_MS: u64 = 500;
 
 /// The longest promise not to vote, for a read lease. A member that restarts after a crash waits this long, whatever
 /// its election timeout is or was. A later build must not raise it without a new capability.
 pub const PROMISE_MS_MAX: u64 = 800;
 
 /// A promise lasts this share of the election timeout, so that it expires before the member would campaign.
-pub const PROMISE_PERCENT: u64 = 80;
+pub(crate) const PROMISE_PERCENT: u64 = 80;
 
 /// A read lease lasts this share of a promise. The leader's clock may run that slowly, relative to a follower's.
 pub const READ_LEASE_PERCENT: u64 = 80;
@@ -90,20 +76,20 @@ pub const READ_LEASE_PERCENT: u64 = 80;
 pub const CAMPAIGN_GAP_MAX: u64 = 1_000;
 
 /// Entries between two lines in the log while a member that starts applies what it finds there.
-pub const REPLAY_REPORT_ENTRIES: u64 = 100_000;
+pub(crate) const REPLAY_REPORT_ENTRIES: u64 = 100_000;
 
 /// The shell drives the core at the latest after this many inputs of one mailbox run: a flood of messages
 /// would otherwise put off the scheduled drive.
 pub const DRIVE_INPUTS_MAX: usize = 256;
 
 /// As [`DRIVE_INPUTS_MAX`], in bytes.
-pub const DRIVE_BYTES_MAX: usize = 1 << 20;
+pub(crate) const DRIVE_BYTES_MAX: usize = 1 << 20;
 
 /// Proposals or reads that a busy client thread collects before Raft gets them: well under a millisecond of its work.
-pub const DEFERRED_BATCH_MAX: usize = 32;
+pub(crate) const DEFERRED_BATCH_MAX: usize = 32;
 
 /// The shell yields its thread to the readers of peer streams at the latest after this many inputs: a few milliseconds.
-pub const YIELD_INPUTS_MAX: usize = 4_096;
+pub(crate) const YIELD_INPUTS_MAX: usize = 4_096;
 
 /// A batch of at most this many bytes is written by a sole voter's Raft thread, and briefly awaited by a follower's.
 pub const INLINE_BYTES_MAX: usize = 1 << 20;
@@ -116,41 +102,41 @@ pub const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 pub const INFLIGHT_MESSAGES_MAX: usize = AMPLE.inflight_messages;
 
 /// The most heartbeat intervals between two resends to a follower that drops its entries.
-pub const FULL_WINDOW_HEARTBEATS: usize = 10;
+pub(crate) const FULL_WINDOW_HEARTBEATS: usize = 10;
 
 /// No election leads to such a term, and no write to such an index: there is room above them to count on.
-pub const TERM_MAX: u64 = 1 << 62;
+pub(crate) const TERM_MAX: u64 = 1 << 62;
 
 /// See [`TERM_MAX`].
-pub const INDEX_MAX: u64 = 1 << 62;
+pub(crate) const INDEX_MAX: u64 = 1 << 62;
 
 /// Read rounds of other members that a leader has under way. A member has one, and repeats it now and then.
-pub const READ_ROUNDS_MAX: usize = 1_024;
+pub(crate) const READ_ROUNDS_MAX: usize = 1_024;
 
 /// What another member may call a read round; etcd needs 8 bytes, this program 24.
-pub const ROUND_NAME_BYTES_MAX: usize = 256;
+pub(crate) const ROUND_NAME_BYTES_MAX: usize = 256;
 
 /// Size at which the log goes on in a new segment.
 pub const SEGMENT_BYTES: u64 = 32 << 20;
 
 /// Segments beyond this size in all are removed once the log has been truncated below them.
-pub const PURGE_THRESHOLD_BYTES: u64 = 64 << 20;
+pub(crate) const PURGE_THRESHOLD_BYTES: u64 = 64 << 20;
 
 /// Proposals in the mailbox. The core refuses by its own measures; this one only keeps a stalled thread
 /// from collecting messages without end.
-pub const PROPOSE_QUEUE: usize = 16_384;
+pub(crate) const PROPOSE_QUEUE: usize = 16_384;
 
 /// Reads in the mailbox.
-pub const READ_INDEX_QUEUE: usize = 16_384;
+pub(crate) const READ_INDEX_QUEUE: usize = 16_384;
 
 /// Credits coming back: at most one message for each batch on its way, which credits bound.
-pub const APPLIED_QUEUE: usize = 4_096;
+pub(crate) const APPLIED_QUEUE: usize = 4_096;
 
 /// Messages of which only the latest matters, or which come one at a time.
-pub const CONTROL_QUEUE: usize = 64;
+pub(crate) const CONTROL_QUEUE: usize = 64;
 
 /// Membership changes of other members that wait for their turn.
-pub const FORWARDED_CHANGES_MAX: usize = 64;
+pub(crate) const FORWARDED_CHANGES_MAX: usize = 64;
 
 /// Messages of other members in the mailbox. Their bytes are bounded for each connection.
-pub const STEP_QUEUE: usize = 16_384;
+pub(crate) const STEP_QUEUE: usize = 16_384;

@@ -28,7 +28,7 @@ impl Group {
     }
 
     /// Whether some member has to be fed from the past.
-    pub fn has_unsynced(&self) -> bool {
+    pub(crate) fn has_unsynced(&self) -> bool {
         self.members as usize > self.synced.len()
     }
 }

@@ -195,7 +195,7 @@ impl Hub {
 
     /// Bounds the events in the queues of all streams. Beyond that, streams read their events from history. They also
     /// read a revision that a page of history lists without events.
-    pub fn limit_queued_events(&mut self, bytes_max: usize) {
+    pub(crate) fn limit_queued_events(&mut self, bytes_max: usize) {
         self.budget = EventBudget::new(bytes_max);
         self.streams_read_history = true;
     }
@@ -269,7 +269,7 @@ impl Hub {
     }
 
     /// Closes all streams: what they were sent still reaches them.
-    pub fn close_all(&mut self) {
+    pub(crate) fn close_all(&mut self) {
         self.pass_on();
         self.flush();
         let streams: Vec<u32> = self.stream_ids.drain().map(|(_, stream)| stream).collect();

@@ -4,10 +4,10 @@ use rusd_messages::MemoryBudget;
 use rusd_messages::watch::SinkLimits;
 
 /// Live revisions that are matched and sent together. A backlog is bounded by [`BATCH_BYTES`] alone.
-pub const BATCH_REVISIONS: usize = 1000;
+pub(crate) const BATCH_REVISIONS: usize = 1000;
 /// So many revisions that come together are still sent one by one, as etcd does with live events: clients whose writes
 /// do not come in floods get a response for each. More than that are merged, which costs all of them less.
-pub const APART_REVISIONS: usize = 8;
+pub(crate) const APART_REVISIONS: usize = 8;
 /// Bytes of events that are matched and sent together. One response holds at most this and one revision more:
 /// small enough for the 4 MiB at which many clients refuse a message, large enough that its own cost vanishes.
 pub const BATCH_BYTES: usize = MemoryBudget::AMPLE.store.watch_batch;
@@ -17,9 +17,9 @@ pub const PAGE_BYTES: usize = BATCH_BYTES;
 /// of heavy writing.
 pub const RING_BYTES: usize = MemoryBudget::AMPLE.store.watch_ring;
 /// Recent revisions that are kept, so that small ones do not make the ring long.
-pub const RING_REVISIONS: usize = 16 * 1024;
+pub(crate) const RING_REVISIONS: usize = 16 * 1024;
 /// Pages taken from the ring before other messages get their turn.
-pub const ROUNDS_PER_TURN: usize = 8;
+pub(crate) const ROUNDS_PER_TURN: usize = 8;
 
 /// A stream's queue. It is short, because queued responses are not merged, and a response costs a client as much as
 /// several events. The backlog of a slow client waits in the ring, and comes in one response per watch. The bytes are
@@ -39,14 +39,14 @@ pub const WATCH_BYTES: usize = 256;
 
 /// Batches of revisions that wait for the hub. Beyond this the state machine says only how far it is, and the
 /// hub reads history.
-pub const COMMITTED_QUEUE: usize = 64;
+pub(crate) const COMMITTED_QUEUE: usize = 64;
 /// Streams that wait to be opened; further ones wait at the port.
-pub const OPEN_QUEUE: usize = 4096;
+pub(crate) const OPEN_QUEUE: usize = 4096;
 /// Requests of streams. Never the bound in force: each stream has its credits ([`SINK`]).
 pub const REQUEST_QUEUE: usize = 4096;
 /// One notice per stream is under way at most, so this is never the bound in force.
-pub const NOTICE_QUEUE: usize = 4096;
+pub(crate) const NOTICE_QUEUE: usize = 4096;
 /// Rare messages of the state machine, none of which may be lost.
-pub const NEWS_QUEUE: usize = 64;
+pub(crate) const NEWS_QUEUE: usize = 64;
 /// Ticks are coalesced: the next one says all.
-pub const TICK_QUEUE: usize = 1;
+pub(crate) const TICK_QUEUE: usize = 1;

@@ -39,7 +39,7 @@ pub struct Batch {
 
 impl Batch {
     /// The events that a watcher of `range` has not had, and the revision of the last one; None if there is none.
-    pub fn for_watcher(&self, watcher: &Watcher, range: &Range) -> Option<(Events, i64)> {
+    pub(crate) fn for_watcher(&self, watcher: &Watcher, range: &Range) -> Option<(Events, i64)> {
         let from = watcher.next_revision;
         let skipped = match self.revisions.first() {
             Some(first) if *first >= from => 0,
@@ -56,7 +56,7 @@ impl Batch {
 
 /// A batch of revisions, matched.
 #[derive(Debug)]
-pub struct Matching<'r> {
+pub(crate) struct Matching<'r> {
     revisions: &'r [RevisionEvents],
     entries: Vec<Entry>,
 }

@@ -63,7 +63,7 @@ impl Stream {
     }
 
     /// The id of a new watch: the one asked for, or the next free one for 0; None if it is taken (W-03).
-    pub fn assign_id(&mut self, asked: i64) -> Option<i64> {
+    pub(crate) fn assign_id(&mut self, asked: i64) -> Option<i64> {
         if asked != 0 {
             return (!self.is_taken(asked)).then_some(asked);
         }

@@ -372,11 +372,6 @@ impl<'a> Archive<'a> {
         Ok(reached)
     }
 
-    /// The claim of the newest timeline, if it is readable.
-    pub fn newest_claim(&self) -> Option<Claim> {
-        Claim::read(self.objects, *self.outline().timelines.last_key_value()?.0).ok()
-    }
-
     /// The windows of one timeline or all, each with its bases. Fails if there are none.
     pub(crate) fn windows(&self, only: Option<u32>) -> Result<Vec<(Window, Vec<Base>)>> {
         let mut windows = self.list_all()?.windows();

@@ -113,7 +113,7 @@ pub(crate) fn claim_name(timeline: u32) -> String {
 }
 
 /// Sorts before the log objects that end at `index` or later, the timeline's claim, and all later timelines.
-pub fn log_name_prefix(timeline: u32, index: u64) -> String {
+pub(crate) fn log_name_prefix(timeline: u32, index: u64) -> String {
     format!("{timeline:08}/log/{index:020}")
 }
 

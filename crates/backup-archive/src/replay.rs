@@ -127,7 +127,7 @@ impl Replay {
     }
 
     /// Compares the state with a base at the same index.
-    pub fn compare_base(&mut self, base: &Base, info: &Info) -> Result<()> {
+    pub(crate) fn compare_base(&mut self, base: &Base, info: &Info) -> Result<()> {
         let name = base.name();
         let found = (self.index(), self.revision());
         if found != (base.point.index, base.point.revision) {
@@ -143,7 +143,7 @@ impl Replay {
     }
 
     /// Compares the state with that of the live member at the same index.
-    pub fn compare_live(&mut self, live: &Fingerprint) -> Result<()> {
+    pub(crate) fn compare_live(&mut self, live: &Fingerprint) -> Result<()> {
         let name = format!("with log entry {}", live.index);
         if (self.index(), self.revision()) != (live.index, live.revision) {
             return Err(differs(&name, "revision", live.revision, self.revision()));
@@ -155,7 +155,7 @@ impl Replay {
     }
 
     /// Fails if the replay has ended after undated writes, which may be later than `time_ms`.
-    pub fn check_dated(&self, time_ms: u64) -> Result<()> {
+    pub(crate) fn check_dated(&self, time_ms: u64) -> Result<()> {
         self.doubt
             .map_or(Ok(()), |doubt| doubt.check(time_ms, None))
     }

@@ -28,7 +28,7 @@ impl<'a> Scratch<'a> {
         Self { dir, guard }
     }
 
-    pub fn unwritable(&self, error: impl std::fmt::Display) -> ArchiveError {
+    pub(crate) fn unwritable(&self, error: impl std::fmt::Display) -> ArchiveError {
         let dir = self.dir.display();
         ArchiveError::local(format!("cannot write a temporary file in {dir}: {error}"))
     }

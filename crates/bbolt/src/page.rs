@@ -1,22 +1,22 @@
 //! What reader and writer agree on: the header of a page, and the meta.
 
 pub const HEADER_BYTES: usize = 16;
-pub const ELEMENT_BYTES: usize = 16;
-pub const BUCKET_BYTES: usize = 16;
+pub(crate) const ELEMENT_BYTES: usize = 16;
+pub(crate) const BUCKET_BYTES: usize = 16;
 /// With the header of its page.
-pub const META_BYTES: usize = 80;
+pub(crate) const META_BYTES: usize = 80;
 
 pub const BRANCH: u16 = 0x01;
 pub const LEAF: u16 = 0x02;
 pub const META: u16 = 0x04;
-pub const FREE_LIST: u16 = 0x10;
+pub(crate) const FREE_LIST: u16 = 0x10;
 
 /// The flag of a leaf's element whose value is a bucket.
-pub const IS_BUCKET: u32 = 1;
+pub(crate) const IS_BUCKET: u32 = 1;
 /// The first page behind the metas, and where the writer puts the free list.
-pub const FIRST_PAGE: u64 = 2;
+pub(crate) const FIRST_PAGE: u64 = 2;
 /// In place of the free list's page: every page that no bucket reaches is free. etcd's own files are so.
-pub const NO_FREE_LIST: u64 = u64::MAX;
+pub(crate) const NO_FREE_LIST: u64 = u64::MAX;
 
 const MAGIC: u32 = 0xed0c_daed;
 const VERSION: u32 = 2;
@@ -100,7 +100,7 @@ impl Meta {
 }
 
 /// bbolt takes the page size of the machine that makes the file.
-pub fn page_sizes() -> impl Iterator<Item = u32> {
+pub(crate) fn page_sizes() -> impl Iterator<Item = u32> {
     (10..=18).map(|bits| 1 << bits)
 }
 

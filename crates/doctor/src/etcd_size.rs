@@ -4,7 +4,7 @@
 //! larger there. One etcd member above its quota raises NOSPACE for the whole cluster.
 
 /// The metric with the number of records, history included.
-pub const RECORDS_METRIC: &str = "rusd_mvcc_records";
+pub(crate) const RECORDS_METRIC: &str = "rusd_mvcc_records";
 /// etcd's quota without `--quota-backend-bytes`.
 pub const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 
@@ -32,7 +32,7 @@ pub fn estimate(bytes: u64, records: u64) -> u64 {
 }
 
 /// The most that etcd's own layout can take. A mix of small records and records of about a page comes close to it.
-pub fn upper_bound(bytes: u64, records: u64) -> u64 {
+pub(crate) fn upper_bound(bytes: u64, records: u64) -> u64 {
     let typical = estimate(bytes, records);
     let (bytes, records) = with_growth(bytes, records);
     // Two neighboring leaves hold more than one could, and each leaves less than a page empty.

@@ -11,7 +11,7 @@ const STALL_METRIC: &str = "rusd_write_stall_seconds";
 pub(crate) const SICK_METRIC: &str = "rusd_member_sick";
 
 /// A part of [`metric_prefixes`].
-pub const METRIC_PREFIXES: [&str; 6] = [
+pub(crate) const METRIC_PREFIXES: [&str; 6] = [
     "etcd_disk_wal_fsync_duration_seconds",
     "etcd_network_active_peers",
     "etcd_network_peer_round_trip_time_seconds",
@@ -54,7 +54,7 @@ pub fn relaying_cause(status: &pb::StatusResponse) -> Option<&str> {
 }
 
 /// Part of the error of a [`Chain`] that has a certificate which rusd rejects.
-pub const MALFORMED_CERTIFICATE: &str = "is malformed";
+pub(crate) const MALFORMED_CERTIFICATE: &str = "is malformed";
 
 /// Who has observed the cluster. Remedies name what its user can change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -303,20 +303,20 @@ impl Member {
     }
 
     /// In seconds, since its start.
-    pub fn fsync_p99(&self) -> Option<f64> {
+    pub(crate) fn fsync_p99(&self) -> Option<f64> {
         self.metrics()?
             .p99("etcd_disk_wal_fsync_duration_seconds", |_| true)
     }
 
     /// In seconds, since its start.
-    pub fn round_trip_p99(&self, peer: &Member) -> Option<f64> {
+    pub(crate) fn round_trip_p99(&self, peer: &Member) -> Option<f64> {
         let id = format!("{:x}", peer.listed.id);
         let name = "etcd_network_peer_round_trip_time_seconds";
         self.metrics()?.p99(name, |it| it.label("To") == Some(&id))
     }
 
     /// etcd has no series for a peer that it has never been connected to.
-    pub fn is_disconnected_from(&self, peer: &Member) -> bool {
+    pub(crate) fn is_disconnected_from(&self, peer: &Member) -> bool {
         let id = format!("{:x}", peer.listed.id);
         let lacks_link = |metrics: &Metrics| {
             let mut links = metrics.samples("etcd_network_active_peers");
@@ -363,7 +363,7 @@ impl Cluster {
     }
 
     /// The highest 99th percentile of the round trips from a member to its peers.
-    pub fn round_trip_p99(&self, from: &Member) -> Option<f64> {
+    pub(crate) fn round_trip_p99(&self, from: &Member) -> Option<f64> {
         self.members
             .iter()
             .filter_map(|peer| from.round_trip_p99(peer))

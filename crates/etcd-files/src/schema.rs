@@ -45,13 +45,13 @@ const TERM: &[u8] = b"term";
 const SCHEDULED: &[u8] = b"scheduledCompactRev";
 const FINISHED: &[u8] = b"finishedCompactRev";
 const CONF_STATE: &[u8] = b"confState";
-pub const STORAGE_VERSION: &[u8] = b"storageVersion";
+pub(crate) const STORAGE_VERSION: &[u8] = b"storageVersion";
 const CLUSTER_VERSION: &[u8] = b"clusterVersion";
 const AUTH_REVISION: &[u8] = b"authRevision";
 const DOWNGRADE: &[u8] = b"downgrade";
 
 /// The versions that name themselves. Their records are those of the ones before.
-pub const STORAGE_VERSIONS: [&str; 2] = ["3.6.0", "3.7.0"];
+pub(crate) const STORAGE_VERSIONS: [&str; 2] = ["3.6.0", "3.7.0"];
 
 /// Records that differ in the beginning of their keys alone: bucket and beginning there, tree and beginning here.
 const ALIKE: [(&str, &[u8], Tree, &[u8]); 6] = [
@@ -66,7 +66,10 @@ const ALIKE: [(&str, &[u8], Tree, &[u8]); 6] = [
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// All buckets but `key`; the empty ones too, as etcd ends when it misses one.
-pub fn small_buckets(snapshot: &Snapshot, roster: &Roster) -> BTreeMap<&'static str, Records> {
+pub(crate) fn small_buckets(
+    snapshot: &Snapshot,
+    roster: &Roster,
+) -> BTreeMap<&'static str, Records> {
     let hex = |id: u64| format!("{id:x}").into_bytes();
     let members = roster.members.iter().cloned();
     let members = members.map(|member| (hex(member.id), MemberJson::from(member).encode()));
@@ -171,7 +174,7 @@ fn read_conf(json: &[u8]) -> Option<ConfState> {
 
 /// What all buckets but `key` come to.
 #[derive(Default)]
-pub struct SmallTrees {
+pub(crate) struct SmallTrees {
     /// Without the revision, which only the keys tell.
     pub standing: Standing,
     pub roster: Roster,

@@ -20,7 +20,7 @@ use crate::kv::quota;
 
 /// With so many raised, only members may raise more. Clients may raise alarms of any id, as with etcd, and each is
 /// kept, listed in every status and shown in a metric.
-pub const ALARMS_MAX: usize = 1024;
+pub(crate) const ALARMS_MAX: usize = 1024;
 
 /// Whether a client's request may be proposed. What is in the log is applied whatever it is, as members of etcd do.
 pub fn validate(

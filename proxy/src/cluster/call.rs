@@ -39,7 +39,7 @@ impl Caller {
     }
 
     /// The same credentials, for calls that a member without a leader is to refuse.
-    pub fn with_leader(&self) -> Self {
+    pub(crate) fn with_leader(&self) -> Self {
         Self {
             requires_leader: true,
             ..self.clone()
@@ -47,7 +47,7 @@ impl Caller {
     }
 
     /// The same credentials, for a stream that feeds share.
-    pub fn for_feeds(&self) -> Self {
+    pub(crate) fn for_feeds(&self) -> Self {
         Self {
             shares_events: true,
             ..self.with_leader()
@@ -132,7 +132,10 @@ impl Call {
     }
 
     /// The next bytes of the responses. None after a successful end.
-    pub fn poll_chunk(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
+    pub(crate) fn poll_chunk(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<Option<Bytes>, Status>> {
         if self.first.is_some() {
             return Poll::Ready(Ok(self.first.take()));
         }

@@ -25,7 +25,7 @@ use tonic::Status;
 /// The pause before something is tried again that no member could do.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How long one member may take to answer a call that another could answer.
-pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// etcd's client knows by this text that nothing was sent, and retries even a write.
 const NO_CONNECTION: &str = "there is no connection available";
 const LOST: &str = "the proxy lost its connection to a member";
@@ -96,7 +96,7 @@ impl Cluster {
     }
 
     /// Open calls to a removed endpoint continue.
-    pub fn set_endpoints(&self, urls: &[String]) {
+    pub(crate) fn set_endpoints(&self, urls: &[String]) {
         let mut members = self.members.write();
         self.dialer.count(|it| it.set_endpoints(urls));
         let member = |url: &String| {

@@ -7,11 +7,11 @@ use rusd_proto::etcdserverpb::response_op::Response;
 use rusd_proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use tonic::Status;
 
-pub trait Inbound: Message + Default {
+pub(crate) trait Inbound: Message + Default {
     fn enter(&mut self, namespace: &Namespace);
 }
 
-pub trait Outbound: Message + Default {
+pub(crate) trait Outbound: Message + Default {
     fn leave(&mut self, namespace: &Namespace) -> Result<(), Status>;
 }
 

@@ -108,7 +108,7 @@ impl Namespace {
         Ok(outward)
     }
 
-    pub fn prepend(&self, name: &mut Bytes) {
+    pub(crate) fn prepend(&self, name: &mut Bytes) {
         *name = [&self.prefix[..], &name[..]].concat().into();
     }
 
@@ -150,7 +150,7 @@ impl Namespace {
     }
 
     /// Strips the key of a marshalled `KeyValue`, if there is one.
-    pub fn strip_record(&self, record: &mut Bytes) -> Result<(), Status> {
+    pub(crate) fn strip_record(&self, record: &mut Bytes) -> Result<(), Status> {
         if !record.is_empty() {
             let mut decoded: KeyValue = wire::unmarshal(record.clone())?;
             self.strip(&mut decoded.key)?;

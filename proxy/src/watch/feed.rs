@@ -108,7 +108,7 @@ impl Drop for Running {
 }
 
 /// The place of one stream in one feed.
-pub struct Subscription {
+pub(crate) struct Subscription {
     pub id: StreamId,
     /// The stream's watchers of this topic.
     pub watchers: usize,

@@ -39,7 +39,7 @@ pub(super) enum Checks {
 }
 
 /// Clients take this as a lost connection: they log in again and resume their watches.
-pub fn credentials_lapsed() -> Status {
+pub(crate) fn credentials_lapsed() -> Status {
     Status::unavailable(
         "the cluster no longer accepts the credentials of this watch stream: open a new one",
     )

@@ -92,7 +92,7 @@ impl Subscribers {
     }
 
     /// A caller that waits for history.
-    pub fn caller_behind(&self) -> Option<Caller> {
+    pub(crate) fn caller_behind(&self) -> Option<Caller> {
         self.callers
             .iter()
             .find(|(id, _)| self.hub.needs_history(**id))
@@ -114,7 +114,7 @@ impl Subscribers {
         Ok(())
     }
 
-    pub fn progress_received(&mut self) {
+    pub(crate) fn progress_received(&mut self) {
         let revision = self.hub.revision();
         for (id, _) in self.progress_wanted.extract_if(|_, it| *it <= revision) {
             self.hub.answer_progress(id);

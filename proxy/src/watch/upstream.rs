@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering;
 use tonic::Status;
 
 /// The cluster has matched and filtered the events. So in a feed's hub, all events and watchers have this key.
-pub const HUB_KEY: Bytes = Bytes::from_static(b"*");
+pub(crate) const HUB_KEY: Bytes = Bytes::from_static(b"*");
 
 /// What a response was.
 #[derive(Clone, Copy, PartialEq, Eq)]

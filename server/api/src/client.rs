@@ -112,7 +112,7 @@ impl ClientKey {
 impl Api {
     /// The user for [`Client::of`], where the request has not been authorized yet. A caller without a token needs no
     /// look-up unless it has a certificate.
-    pub fn client_user(&self, caller: &Caller) -> Option<Arc<str>> {
+    pub(crate) fn client_user(&self, caller: &Caller) -> Option<Arc<str>> {
         caller
             .has_credentials()
             .then(|| self.context.user_of(caller))?

@@ -214,7 +214,7 @@ impl Context {
     }
 
     /// The user that a caller's credentials name; None if they name none, or auth is off.
-    pub fn user_of(&self, caller: &Caller) -> Option<Arc<str>> {
+    pub(crate) fn user_of(&self, caller: &Caller) -> Option<Arc<str>> {
         Authorizer::of(self).user_of(caller)
     }
 

@@ -16,7 +16,7 @@ pub enum CallType {
 
 impl CallType {
     /// Its name in the metrics of etcd's own.
-    pub fn request_label(self) -> &'static str {
+    pub(crate) fn request_label(self) -> &'static str {
         match self {
             Self::Unary => "unary",
             Self::ServerStream | Self::BidiStream => "stream",

@@ -1,5 +1,5 @@
 //! Requests with probes in place of the actors: what tests of this room and of the transports stand on.
-#![allow(clippy::unwrap_used, missing_docs)]
+#![allow(clippy::unwrap_used, clippy::new_without_default, missing_docs)]
 
 use super::auth::{Credentials, Guard, Tokens};
 use super::context::{Limits, Ports, Versions, WatchPorts};

@@ -434,7 +434,7 @@ fn begin(
     if is_full {
         let durable = engines.engine().persist().map_err(DiskError::from);
         let room = Volume::of(&data_dir.log).map_or(0, space::purge_bytes_max);
-        if let Err(error) = durable.and_then(|()| Ok(log.shed_within(applied.0, room)?)) {
+        if let Err(error) = durable.and_then(|()| Ok(log.shed(applied.0, room)?)) {
             warn!(%error, "the disk is full, and the Raft log could not be truncated");
         }
     }

@@ -111,7 +111,7 @@ pub async fn digest(context: &Context, index: &str) -> Answer {
 }
 
 /// Whether the client on whose behalf a request comes may promote.
-pub async fn may_promote(context: &Context, headers: &HeaderMap) -> Result<(), Refusal> {
+pub(crate) async fn may_promote(context: &Context, headers: &HeaderMap) -> Result<(), Refusal> {
     let token = headers.get(AUTHORIZATION);
     let client = Caller {
         token: token.map(|token| Bytes::copy_from_slice(token.as_bytes())),

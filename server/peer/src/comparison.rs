@@ -29,9 +29,9 @@ use tracing::{info, warn};
 pub use hashes::Hashed;
 
 /// Where a member answers with its hash (PP-39).
-pub const HASH_PATH: &str = "/members/hashkv";
+pub(crate) const HASH_PATH: &str = "/members/hashkv";
 /// Where a member of rusd answers with its digest, before the index.
-pub const DIGEST_PATH: &str = "/rusd/digest/";
+pub(crate) const DIGEST_PATH: &str = "/rusd/digest/";
 
 /// What a member is asked for its hash.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]

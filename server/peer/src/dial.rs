@@ -21,16 +21,16 @@ use thiserror::Error;
 use tokio::runtime::Handle;
 
 /// Where a member is asked to compare itself.
-pub const AGREEMENT_PATH: &str = "/rusd/agreement";
+pub(crate) const AGREEMENT_PATH: &str = "/rusd/agreement";
 /// Where a member shows that it runs.
 pub(super) const PROBE_PATH: &str = "/raft/probing";
 /// How long it may take to hash all keys.
-pub const HASH_TIMEOUT: Duration = Duration::from_secs(600);
+pub(crate) const HASH_TIMEOUT: Duration = Duration::from_secs(600);
 /// The largest answer that is taken into memory, and how long it may take.
 const SMALL_BODY_BYTES_MAX: usize = 4 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Where the leader reports a lease with all its keys, and the largest such response. The limit is etcd's.
-pub const LEASE_PATH: &str = "/leases/internal";
+pub(crate) const LEASE_PATH: &str = "/leases/internal";
 const LEASE_BYTES_MAX: usize = 100 << 20;
 
 /// Why a member did not answer.
@@ -109,7 +109,7 @@ pub(super) async fn exchange(
 }
 
 /// What an answer says, if that is little and comes soon.
-pub async fn small_body(response: Response<Incoming>) -> Result<Bytes, DialError> {
+pub(crate) async fn small_body(response: Response<Incoming>) -> Result<Bytes, DialError> {
     let body = tokio::time::timeout(BODY_TIMEOUT, body(response, SMALL_BODY_BYTES_MAX)).await;
     body.map_err(|_| DialError::Timeout(BODY_TIMEOUT))?
 }
@@ -158,7 +158,7 @@ where
 }
 
 /// Connects for a stream that a task of `runtime` will read. The connection has no task of its own.
-pub async fn connect_stream(
+pub(crate) async fn connect_stream(
     connector: &Connector,
     url: &EtcdUrl,
     timeout: Duration,
@@ -193,7 +193,7 @@ impl Driver {
 }
 
 /// A request to another member.
-pub fn compose(
+pub(crate) fn compose(
     headers: HeaderMap,
     url: &EtcdUrl,
     method: Method,

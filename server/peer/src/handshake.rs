@@ -85,23 +85,26 @@ pub(super) const fn refusal(status: StatusCode, body: &'static str) -> Refusal {
 }
 
 /// The other side's version does not go with this one's.
-pub const INCOMPATIBLE: Refusal = refusal(StatusCode::PRECONDITION_FAILED, "incompatible version");
+pub(crate) const INCOMPATIBLE: Refusal =
+    refusal(StatusCode::PRECONDITION_FAILED, "incompatible version");
 /// The other side is of another cluster.
-pub const OTHER_CLUSTER: Refusal = refusal(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch");
+pub(crate) const OTHER_CLUSTER: Refusal =
+    refusal(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch");
 /// It has the same cluster ID, but from another bootstrap, restore or forced recovery.
-pub const OTHER_HISTORY: Refusal = refusal(StatusCode::PRECONDITION_FAILED, "history ID mismatch");
+pub(crate) const OTHER_HISTORY: Refusal =
+    refusal(StatusCode::PRECONDITION_FAILED, "history ID mismatch");
 /// It asks for a stream that there is not.
-pub const BAD_PATH: Refusal = refusal(StatusCode::NOT_FOUND, "invalid path");
+pub(crate) const BAD_PATH: Refusal = refusal(StatusCode::NOT_FOUND, "invalid path");
 /// It says no id of its own.
-pub const BAD_FROM: Refusal = refusal(StatusCode::NOT_FOUND, "invalid from");
+pub(crate) const BAD_FROM: Refusal = refusal(StatusCode::NOT_FOUND, "invalid from");
 /// It was removed from the cluster. Whoever hears this stops for good (PP-08).
 pub const REMOVED: Refusal = refusal(StatusCode::GONE, "removed member");
 /// It is not a member that this one knows.
-pub const STRANGER: Refusal = refusal(StatusCode::NOT_FOUND, "error sender not found");
+pub(crate) const STRANGER: Refusal = refusal(StatusCode::NOT_FOUND, "error sender not found");
 /// It takes this member for another one.
-pub const NOT_ME: Refusal = refusal(StatusCode::PRECONDITION_FAILED, "to field mismatch");
+pub(crate) const NOT_ME: Refusal = refusal(StatusCode::PRECONDITION_FAILED, "to field mismatch");
 /// It has started with less data than it has had.
-pub const LOST_DATA: Refusal = refusal(
+pub(crate) const LOST_DATA: Refusal = refusal(
     StatusCode::PRECONDITION_FAILED,
     "the member has lost its data: remove it from the cluster, delete its data directory, and add it again",
 );
@@ -111,7 +114,7 @@ pub const FORCED: Refusal = refusal(
     "the sender has forced a new cluster",
 );
 /// It asks for what is only for members of rusd.
-pub const NOT_RUSD: Refusal = refusal(
+pub(crate) const NOT_RUSD: Refusal = refusal(
     StatusCode::PRECONDITION_FAILED,
     "this is only for members of rusd",
 );
@@ -136,7 +139,7 @@ const UNFIT_RELEASE: Refusal = refusal(
 
 /// Whether a member of etcd of this version may be in one cluster with this one: rusd knows how it applies the log
 /// (PP-59, PP-93).
-pub fn check_release(takes_etcd: bool, version: &str) -> Result<(), Refusal> {
+pub(crate) fn check_release(takes_etcd: bool, version: &str) -> Result<(), Refusal> {
     match version.parse().ok().and_then(ApplyMode::of).is_some() {
         _ if !takes_etcd => Err(NO_MIXING),
         true => Ok(()),
@@ -146,7 +149,7 @@ pub fn check_release(takes_etcd: bool, version: &str) -> Result<(), Refusal> {
 
 impl Identity {
     /// The headers of a request to a recorded URL of another member.
-    pub fn of_request(&self, to: MemberId) -> HeaderMap {
+    pub(crate) fn of_request(&self, to: MemberId) -> HeaderMap {
         let mut headers = self.of_unsigned_request();
         headers.extend(
             HeaderValue::try_from(to.to_string())
@@ -189,7 +192,7 @@ impl Identity {
     }
 
     /// The headers of an answer.
-    pub fn of_response(&self) -> HeaderMap {
+    pub(crate) fn of_response(&self) -> HeaderMap {
         let mut headers = self.describe();
         self.credential.show(&mut headers);
         headers
@@ -242,7 +245,7 @@ impl Identity {
     }
 
     /// Whether the sender means this member.
-    pub fn is_addressee(&self, headers: &HeaderMap) -> bool {
+    pub(crate) fn is_addressee(&self, headers: &HeaderMap) -> bool {
         text(headers, &TO) == Some(self.member.to_string().as_str())
     }
 }
@@ -266,7 +269,7 @@ pub(super) fn mark_forced_out(headers: &mut HeaderMap) {
 }
 
 /// Whether the sender says that it has forced the addressee out.
-pub fn has_forced_out(headers: &HeaderMap) -> bool {
+pub(crate) fn has_forced_out(headers: &HeaderMap) -> bool {
     headers.contains_key(FORCED_OUT)
 }
 
@@ -329,7 +332,7 @@ fn version(headers: &HeaderMap, name: &HeaderName) -> Option<(u32, u32)> {
 }
 
 /// Major and minor.
-pub fn parse_version(text: &str) -> Option<(u32, u32)> {
+pub(crate) fn parse_version(text: &str) -> Option<(u32, u32)> {
     let Release { major, minor, .. } = text.parse().ok()?;
     Some((major, minor))
 }

@@ -102,7 +102,7 @@ pub use presence::PortProber;
 pub use questions::ask_leader;
 pub use responses::PeerBody;
 pub use server::Arrival;
-pub use server::{MESSAGES_BYTES_MAX, PeerServer};
+pub use server::PeerServer;
 pub use shared::Shared;
 pub use stream::{Incoming, Kind};
 pub use survey::Survey;

@@ -10,7 +10,7 @@ pub fn encode(message: &Message, out: &mut BytesMut) {
 }
 
 /// Appends the sign that the link lives: a heartbeat between nobody and nobody.
-pub fn encode_heartbeat(out: &mut BytesMut) {
+pub(crate) fn encode_heartbeat(out: &mut BytesMut) {
     let heartbeat = Message {
         r#type: MessageType::MsgHeartbeat as i32,
         ..Message::default()

@@ -220,7 +220,7 @@ impl Remote {
     }
 
     /// It is at these URLs now. Connections that hold stay.
-    pub fn is_at(&self, urls: Vec<EtcdUrl>) {
+    pub(crate) fn is_at(&self, urls: Vec<EtcdUrl>) {
         *self.urls.lock().unwrap_or_else(PoisonError::into_inner) = urls;
         self.absence.end();
     }
@@ -501,7 +501,7 @@ impl Remote {
     }
 
     /// As [`ask`](Self::ask), and sends it once at most, with the token of a client if it is for one.
-    pub async fn ask_once(
+    pub(crate) async fn ask_once(
         &self,
         method: Method,
         path: &str,

@@ -32,8 +32,6 @@ use tokio::sync::Semaphore;
 /// The largest message that comes in a request of its own: a megabyte of entries and one large request.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
-/// What of such messages may wait for Raft.
-pub const MESSAGES_BYTES_MAX: usize = rusd_messages::MemoryBudget::AMPLE.raft.peer_requests;
 /// How long a body may take.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest question about a lease (PP-38).

@@ -101,7 +101,7 @@ impl Shared {
     }
 
     /// Whether what a member says comes on streams that this one has dialled.
-    pub fn hears_streams_of(&self, member: MemberId) -> bool {
+    pub(crate) fn hears_streams_of(&self, member: MemberId) -> bool {
         let connection = self.connections.get(member);
         connection.is_some_and(|stands| stands.since_ms + OVERLAP_MS < self.clock.now_ms())
     }

@@ -28,9 +28,9 @@ pub use end::catch_panic;
 pub use end::{install_panic_hook, storage_is_open};
 pub use files::has_record_lock;
 pub use files::{make_files_private, socket_mode};
+pub(crate) use limits::virtual_memory_limit;
 pub use limits::{
-    lock_memory, open_files, open_files_limit, page_bytes, raise_open_files_limit,
-    ticks_per_second, virtual_memory_limit,
+    lock_memory, open_files, open_files_limit, page_bytes, raise_open_files_limit, ticks_per_second,
 };
 pub use memory::memory_limit;
 pub use memory::{limit_memory, used_bytes};

@@ -6,7 +6,7 @@ pub fn open_files_limit() -> Option<u64> {
 }
 
 /// How much virtual memory this process may use, in bytes; None if unlimited or unknown.
-pub fn virtual_memory_limit() -> Option<u64> {
+pub(crate) fn virtual_memory_limit() -> Option<u64> {
     soft_limit(libc::RLIMIT_AS)
 }
 

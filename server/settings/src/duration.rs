@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 /// The longest duration that Go's 64-bit nanoseconds can hold, about 292 years.
-pub const MAX_NANOS: u64 = i64::MAX as u64;
+pub(crate) const MAX_NANOS: u64 = i64::MAX as u64;
 
 /// Reads a duration of at most [`MAX_NANOS`].
 pub fn parse(text: &str) -> Result<Duration, String> {

@@ -72,7 +72,7 @@ impl Gate {
     }
 
     /// Why switching it changes nothing here, if that is so.
-    pub fn without_effect(self) -> Option<&'static str> {
+    pub(crate) fn without_effect(self) -> Option<&'static str> {
         match self {
             Gate::TxnModeWriteWithSharedBuffer => Some("there is no bbolt file"),
             _ => None,

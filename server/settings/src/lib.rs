@@ -68,7 +68,6 @@ pub use changes::{Change, Values};
 pub use cluster::{Resolve, default_route_host, same_addresses, system_resolver};
 pub use duration::parse as parse_duration;
 pub use error::ConfigError;
-pub use flags::{CONFIG_FILE_FLAG, CONFIG_FLAG};
 pub use layers::ReadFile;
 pub use literal::{parse_int, parse_uint};
 pub use membership::AutoMembership;
@@ -84,7 +83,7 @@ pub use build::tls::cipher_suites;
 pub use literal::parse_bool;
 
 /// The most bytes that a configuration file may have. A longer one is not a configuration file.
-pub const CONFIG_FILE_BYTES_MAX: u64 = 1024 * 1024;
+pub(crate) const CONFIG_FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// What the process is to do.
 #[derive(Clone, Debug)]

@@ -41,7 +41,7 @@ pub enum Kind {
 
 impl Kind {
     /// The word that stands for a value in help texts.
-    pub fn placeholder(self) -> &'static str {
+    pub(crate) fn placeholder(self) -> &'static str {
         match self {
             Kind::Bool => "true|false",
             Kind::Uint(_) | Kind::Int => "number",
@@ -99,7 +99,7 @@ impl Kind {
     }
 
     /// Whether an empty text in a file is a value, to be checked like any other, rather than none.
-    pub fn is_given_by_empty(self) -> bool {
+    pub(crate) fn is_given_by_empty(self) -> bool {
         match self {
             Kind::Choice(words) => words.contains(&""),
             Kind::Text | Kind::Word(_) | Kind::Gates => true,
@@ -122,7 +122,7 @@ impl Kind {
     }
 
     /// Whether a value that cannot be read is a slip on the command line rather than a bad configuration.
-    pub fn is_checked_by_the_command_line(self) -> bool {
+    pub(crate) fn is_checked_by_the_command_line(self) -> bool {
         !matches!(self, Kind::Word(_))
     }
 }

@@ -74,10 +74,10 @@ pub fn git_sha() -> &'static str {
 }
 
 /// What stands where etcd names its compiler.
-pub const GO_VERSION: &str = "none (rusd is written in Rust)";
+pub(crate) const GO_VERSION: &str = "none (rusd is written in Rust)";
 
 /// The operating system in Go's words, which tools compare.
-pub fn go_os() -> &'static str {
+pub(crate) fn go_os() -> &'static str {
     match std::env::consts::OS {
         "macos" => "darwin",
         other => other,
@@ -85,7 +85,7 @@ pub fn go_os() -> &'static str {
 }
 
 /// The processor architecture in Go's words.
-pub fn go_arch() -> &'static str {
+pub(crate) fn go_arch() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
         "aarch64" => "arm64",

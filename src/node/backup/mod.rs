@@ -150,7 +150,7 @@ impl Running {
     }
 
     /// Makes the actor stop before the others, while the log is still open.
-    pub fn with_stops(&self, stops: Vec<Port<Stop>>) -> Vec<Port<Stop>> {
+    pub(crate) fn with_stops(&self, stops: Vec<Port<Stop>>) -> Vec<Port<Stop>> {
         let own = self.0.iter().map(|ports| ports.stop.clone());
         own.chain(stops).collect()
     }

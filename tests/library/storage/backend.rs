@@ -6,7 +6,9 @@ use rusd_storage::mvcc::META_KEYS;
 
 const TREES: [&str; 7] = ["kv", "index", "meta", "lease", "auth", "member", "alarm"];
 
-fn keys(found: Result<Vec<(Vec<u8>, Vec<u8>)>, BackendError>) -> Vec<Vec<u8>> {
+type Records = Vec<(Vec<u8>, Vec<u8>)>;
+
+fn keys(found: Result<Records, BackendError>) -> Vec<Vec<u8>> {
     found.unwrap().into_iter().map(|(key, _)| key).collect()
 }
 

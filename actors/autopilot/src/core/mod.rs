@@ -442,7 +442,7 @@ impl Autopilot {
     }
 
     /// Adds a decision to the status.
-    pub fn note_decision(&mut self, decision: String) {
+    pub(crate) fn note_decision(&mut self, decision: String) {
         self.decisions.push_front((self.now_ms, decision));
         self.decisions.truncate(DECISIONS_MAX);
     }

@@ -154,7 +154,7 @@ impl Clock {
         }
     }
 
-    pub fn has_stepped_recently(&self, now_ms: u64) -> bool {
+    pub(crate) fn has_stepped_recently(&self, now_ms: u64) -> bool {
         (self.stepped_ms).is_some_and(|at| now_ms < at + self.settle_ms)
     }
 

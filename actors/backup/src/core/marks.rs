@@ -69,7 +69,7 @@ impl Marks {
     }
 
     /// The cluster's log ended at `index` at some time after `asked_ms`.
-    pub fn learn_end(&mut self, asked_ms: u64, index: u64) {
+    pub(crate) fn learn_end(&mut self, asked_ms: u64, index: u64) {
         if let Some(backlog) = self.backlog.as_mut().filter(|it| it.since_ms <= asked_ms) {
             backlog.through.get_or_insert(index);
             self.settle();

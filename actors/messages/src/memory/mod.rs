@@ -44,7 +44,7 @@ impl MemoryLimit {
 
     /// Shrinks a batch, a window or a cache. These keep their `full` size down to 1 GiB, and have an eighth of it at
     /// the smallest limit.
-    pub const fn scale_buffer(self, full: usize) -> usize {
+    pub(crate) const fn scale_buffer(self, full: usize) -> usize {
         let scaled = self.scale_usize(full.saturating_mul(4));
         if scaled < full { scaled } else { full }
     }

@@ -62,7 +62,7 @@ impl<T> Reply<T> {
     }
 
     /// Takes a turn along, which ends with the message, whether or not somebody still waits for the answer then.
-    pub fn in_turn(self, turn: Option<Turn>) -> Self {
+    pub(crate) fn in_turn(self, turn: Option<Turn>) -> Self {
         Self { turn, ..self }
     }
 

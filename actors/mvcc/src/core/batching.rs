@@ -12,7 +12,7 @@ pub const BATCHES_OUT_MAX: usize = 2;
 const ENTRY_OVERHEAD_BYTES: usize = 32;
 /// Bytes of log that change nothing, after which a batch is written all the same: the log is only truncated through the
 /// entry that the engine has noted with its last batch.
-pub const UNREPORTED_LOG_BYTES_MAX: usize = 1 << 20;
+pub(crate) const UNREPORTED_LOG_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Batching {

@@ -57,7 +57,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// So many previous records of one revision are read for watchers while the log is applied.
-pub const PREVIOUS_MAX: usize = 1_000;
+pub(crate) const PREVIOUS_MAX: usize = 1_000;
 
 /// See the module.
 pub struct Core {

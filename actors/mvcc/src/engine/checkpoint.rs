@@ -45,17 +45,17 @@ use rusd_storage::Sizes;
 use std::time::Duration;
 
 /// Bytes of log that may be kept whatever the size of the store.
-pub const KEPT_BYTES_MIN: u64 = 128 << 20;
+pub(crate) const KEPT_BYTES_MIN: u64 = 128 << 20;
 /// Entries of log that may be kept whatever the number of records in the store.
-pub const KEPT_ENTRIES_MIN: u64 = MemoryBudget::AMPLE.raft.checkpoint_entries as u64;
+pub(crate) const KEPT_ENTRIES_MIN: u64 = MemoryBudget::AMPLE.raft.checkpoint_entries as u64;
 /// The kept log may also be the store's size divided by this.
 const KEPT_DIVISOR: u64 = 32;
 /// How old the last one is at least when a quarter of the log above is reason enough for another.
-pub const CALM_MS: u64 = 60 * 1000;
+pub(crate) const CALM_MS: u64 = 60 * 1000;
 /// How many times as old as it took to make it.
-pub const CALM_SHARE: u64 = 10;
+pub(crate) const CALM_SHARE: u64 = 10;
 /// How long to wait after one that failed, if the interval is not shorter.
-pub const RETRY_PAUSE_MS: u64 = 10 * 60 * 1000;
+pub(crate) const RETRY_PAUSE_MS: u64 = 10 * 60 * 1000;
 
 /// How long a checkpoint stays after the storage could not be verified.
 const UNVERIFIED_PAUSE_MS: u64 = 60 * 1000;
@@ -175,17 +175,17 @@ impl Schedule {
     }
 
     /// The log is needed beyond this entry; None if nothing needs it.
-    pub fn kept_beyond(&self) -> Option<Index> {
+    pub(crate) fn kept_beyond(&self) -> Option<Index> {
         self.kept_beyond
     }
 
     /// Whether other members have the data too, from now on.
-    pub fn company(&mut self, has_company: bool) {
+    pub(crate) fn company(&mut self, has_company: bool) {
         self.has_company = has_company;
     }
 
     /// The log begins anew after this entry.
-    pub fn log_was_reset(&mut self, after: Index) {
+    pub(crate) fn log_was_reset(&mut self, after: Index) {
         self.reset_after = after;
     }
 
@@ -275,7 +275,7 @@ impl Schedule {
     }
 
     /// When time alone makes one due.
-    pub fn due_at_ms(&self, applied: Index, sizes: &Sizes) -> Option<u64> {
+    pub(crate) fn due_at_ms(&self, applied: Index, sizes: &Sizes) -> Option<u64> {
         if !self.is_kept() || self.space.is_short {
             return self.kept_until_ms;
         }
@@ -315,7 +315,7 @@ impl Schedule {
     }
 
     /// The one there was is gone.
-    pub fn given_up(&mut self) {
+    pub(crate) fn given_up(&mut self) {
         self.former = (self.kept_beyond, self.kept_bytes, self.is_damaged);
         self.kept_until_ms = None;
         self.kept_beyond = None;

@@ -29,10 +29,10 @@ use rusd_storage::LogPosition;
 use std::collections::VecDeque;
 
 /// How long a copy lets waiting batches go first: under constant load it would never end otherwise.
-pub const COPY_PATIENCE_MS: u64 = 50;
+pub(crate) const COPY_PATIENCE_MS: u64 = 50;
 
 /// How far a copy may fall behind the writes before they wait for it.
-pub const COPY_DEBT_BYTES_MAX: usize = 4 << 20;
+pub(crate) const COPY_DEBT_BYTES_MAX: usize = 4 << 20;
 
 /// Why a checkpoint is abandoned without having failed.
 pub(super) const NOT_NEEDED: &str = "another member has the data now";
@@ -270,7 +270,7 @@ impl Core {
     }
 
     /// The last [`Action::CopyPage`] has done the work of so many bytes.
-    pub fn copy_advanced(&mut self, bytes: usize) {
+    pub(crate) fn copy_advanced(&mut self, bytes: usize) {
         if let Some(copying) = &mut self.copying {
             copying.debt_bytes = copying.debt_bytes.saturating_sub(bytes);
         }
@@ -293,7 +293,7 @@ impl Core {
     }
 
     /// A file of the checkpoint is missing or damaged.
-    pub fn checkpoint_damaged(&mut self) {
+    pub(crate) fn checkpoint_damaged(&mut self) {
         self.checkpoints.damaged();
     }
 

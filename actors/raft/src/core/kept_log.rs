@@ -114,6 +114,8 @@ impl KeptLog {
 mod tests {
     use super::*;
 
+    const BUDGET: RaftBudget = rusd_messages::MemoryBudget::AMPLE.raft;
+
     const AWAY: MemberId = MemberId(2);
 
     /// How much is kept of a log of so many entries for a member that was never there, and may be sent a snapshot.
@@ -129,36 +131,31 @@ mod tests {
     fn nobody_keeps_more_than_a_bound() {
         let large = 1 << 20;
         let written = |entries| {
-            let mut log = KeptLog::new(rusd_messages::MemoryBudget::AMPLE.raft);
+            let mut log = KeptLog::new(BUDGET);
             (1..=entries).for_each(|index| log.sizes.appended(Index(index), Index(index), large));
             log
         };
         for (is_sent, entries_max, bytes_max) in [
-            (false, limits::LAG_ENTRIES_MAX, limits::LAG_BYTES_MAX),
-            (true, limits::SENDING_ENTRIES_MAX, limits::SENDING_BYTES_MAX),
+            (false, BUDGET.lag_entries as u64, limits::LAG_BYTES_MAX),
+            (
+                true,
+                BUDGET.sending_entries as u64,
+                limits::SENDING_BYTES_MAX,
+            ),
         ] {
             let entries = 2 * entries_max;
-            assert_eq!(
-                kept(
-                    KeptLog::new(rusd_messages::MemoryBudget::AMPLE.raft),
-                    entries,
-                    is_sent
-                ),
-                entries_max
-            );
+            assert_eq!(kept(KeptLog::new(BUDGET), entries, is_sent), entries_max);
             let (entries, entries_max) = (bytes_max >> 19, bytes_max >> 20);
             assert!(kept(written(entries), entries, is_sent).abs_diff(entries_max) <= 2);
         }
         let (last, slowest) = (Index(900), Index(893));
-        let cut =
-            KeptLog::new(rusd_messages::MemoryBudget::AMPLE.raft)
-                .cut(last, last, slowest, |_| None);
+        let cut = KeptLog::new(BUDGET).cut(last, last, slowest, |_| None);
         assert_eq!(cut, slowest);
     }
 
     #[test]
     fn a_short_disk_keeps_only_the_newest_bytes() {
-        let mut log = KeptLog::new(rusd_messages::MemoryBudget::AMPLE.raft);
+        let mut log = KeptLog::new(BUDGET);
         assert_eq!(log.within(Index(100), 4 << 20), 100);
         (101..=102).for_each(|index| log.sizes.appended(Index(index), Index(index), 1 << 20));
         assert_eq!(log.within(Index(102), 4 << 20), 100);
@@ -168,12 +165,12 @@ mod tests {
 
     #[test]
     fn the_backup_holds_the_log_within_a_bound() {
-        let mut log = KeptLog::new(rusd_messages::MemoryBudget::AMPLE.raft);
+        let mut log = KeptLog::new(BUDGET);
         assert_eq!(log.held(Index(900), Index(7)), 7);
-        let last = Index(3 * limits::BACKUP_ENTRIES_MAX);
+        let last = Index(3 * BUDGET.backup_entries as u64);
         assert_eq!(
             last.0 - log.held(last, Index(7)),
-            limits::BACKUP_ENTRIES_MAX
+            BUDGET.backup_entries as u64
         );
         let megabytes = limits::BACKUP_BYTES_MAX >> 20;
         (1..=2 * megabytes)
@@ -183,7 +180,7 @@ mod tests {
 
     #[test]
     fn who_was_sent_a_snapshot_finds_the_log_behind_it() {
-        let mut log = KeptLog::new(rusd_messages::MemoryBudget::AMPLE.raft);
+        let mut log = KeptLog::new(BUDGET);
         let (first, later) = (Index(100), Index(900));
         let is_behind = |_| Some(Index(3));
         let cut = |log: &mut KeptLog, at| log.cut(at, at, at, is_behind);
@@ -199,13 +196,13 @@ mod tests {
 
     #[test]
     fn a_transfer_that_took_long_is_not_followed_by_another() {
-        let mut log = KeptLog::new(rusd_messages::MemoryBudget::AMPLE.raft);
+        let mut log = KeptLog::new(BUDGET);
         log.sends_snapshot(AWAY, Index(1));
         log.snapshot_sent(AWAY, true);
         log.connection(AWAY, false);
         log.connection(AWAY, true);
-        let last = Index(3 * limits::LAG_ENTRIES_MAX);
-        for matched in [Index(100), Index(limits::LAG_ENTRIES_MAX)] {
+        let last = Index(3 * BUDGET.lag_entries as u64);
+        for matched in [Index(100), Index(BUDGET.lag_entries as u64)] {
             assert_eq!(log.cut(last, last, matched, |_| Some(matched)), matched);
         }
     }
@@ -214,7 +211,7 @@ mod tests {
     fn who_does_not_take_it_or_leaves_with_it_is_not_waited_for() {
         let (first, later) = (Index(100), Index(900));
         for arrived in [false, true] {
-            let mut log = KeptLog::new(rusd_messages::MemoryBudget::AMPLE.raft);
+            let mut log = KeptLog::new(BUDGET);
             let cut = |log: &mut KeptLog, at| log.cut(at, at, at, |_| Some(Index(3)));
             assert_eq!(cut(&mut log, first), first);
             log.sends_snapshot(AWAY, Index(1));

@@ -395,7 +395,7 @@ impl Core {
     }
 
     /// Takes what has happened to the connections with a member, or to the snapshot for it.
-    pub fn peer_event(&mut self, member: MemberId, event: PeerEvent) {
+    pub(crate) fn peer_event(&mut self, member: MemberId, event: PeerEvent) {
         match event {
             PeerEvent::Connected { is_rusd } => {
                 self.connection(member, true);

@@ -60,11 +60,10 @@ use crate::conf_change::is_conf_change;
 use crate::limits;
 use raft::eraftpb::{Entry, EntryType};
 use raft_engine::{Config, MessageExt, ReadableSize, RecoveryMode};
-use rusd_messages::{MemberId, RequestId};
+use rusd_messages::MemberId;
 use rusd_proto::Incarnation;
 use rusd_proto::conf_change::{self, Change, ConfChange};
 use rusd_proto::etcdserverpb::Member;
-use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -340,60 +339,6 @@ impl Log {
         let mut notes = vec![(state::IDENTITY_KEY, bootstrap.identity.encode(self.version))];
         notes.extend((inherited != Inherited::default()).then(|| inherited.note()));
         self.writer().write_notes(&append, &notes)?;
-        self.load().map(|_version| ())
-    }
-
-    /// Makes this member the only one of its cluster, as nobody else is left: behind all that the log has come entries
-    /// that remove the others. What was acknowledged may be among the last entries without being known as committed
-    /// here, so none of them goes. `members` are those of the applied state.
-    ///
-    /// This cannot undo this member's own removal or promote it. [`Self::begin_force`] can.
-    pub fn leave_others(&mut self, members: &[MemberId], applied: u64) -> Result<(), LogError> {
-        let me = self.identity.map(|identity| identity.member);
-        let last = self.last_index;
-        let mut others: BTreeSet<MemberId> = members.iter().copied().collect();
-        let state = &self.conf.state;
-        others.extend(
-            state
-                .voters
-                .iter()
-                .chain(&state.learners)
-                .copied()
-                .map(MemberId),
-        );
-        others.extend(self.members_added(applied.max(self.truncated.index), last)?);
-        let others = others.into_iter().filter(|member| Some(*member) != me);
-        let entries: Vec<Entry> = others
-            .zip(last + 1..)
-            .map(|(id, index)| {
-                let change = Change::Remove;
-                let mut entry = Entry {
-                    term: self.vote.term,
-                    index,
-                    data: ConfChange { id, change }.encode(RequestId(0)),
-                    ..Entry::default()
-                };
-                entry.set_entry_type(EntryType::EntryConfChange);
-                entry
-            })
-            .collect();
-        let Some(last) = entries.last().map(|entry| entry.index) else {
-            return Ok(());
-        };
-        let vote = Vote {
-            commit: last,
-            last_conf_change: last,
-            ..self.vote
-        };
-        let append = Append {
-            entries,
-            vote: Some(vote),
-            // What it has forgotten, nobody else knows either.
-            lost: Some(String::new()),
-            must_sync: true,
-            ..Append::default()
-        };
-        self.writer().write(&append)?;
         self.load().map(|_version| ())
     }
 

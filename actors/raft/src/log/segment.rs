@@ -103,7 +103,7 @@ pub enum Damage {
 
 /// Why a segment is not verified.
 #[derive(Debug, Error)]
-pub enum VerifyError {
+pub(crate) enum VerifyError {
     /// It cannot be read.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -279,7 +279,7 @@ pub fn verify(bytes: &[u8], number: u64, newest: bool) -> Result<Verified, Damag
 }
 
 /// As [`verify`], for a segment that follows others.
-pub fn verify_after(
+pub(crate) fn verify_after(
     before: &mut Before,
     segment: &mut (impl Read + Seek),
     number: u64,

@@ -4,13 +4,8 @@ use super::{Append, Log, LogError, Truncated};
 
 impl Log {
     /// Removes the entries through `applied`, which the storage must hold durably.
-    pub fn shed(&mut self, applied: u64) -> Result<(), LogError> {
-        let free_bytes = fs2::available_space(&self.config.dir).unwrap_or(0);
-        self.shed_within(applied, free_bytes / 4)
-    }
-
-    /// As [`shed`](Self::shed). To free more segments, it may copy up to `copy_bytes_max` of the remaining entries.
-    pub fn shed_within(&mut self, applied: u64, copy_bytes_max: u64) -> Result<(), LogError> {
+    /// To free more segments, it may copy up to `copy_bytes_max` of the remaining entries.
+    pub fn shed(&mut self, applied: u64, copy_bytes_max: u64) -> Result<(), LogError> {
         let index = applied.min(self.vote.commit);
         let term = self.term(index)?.filter(|_| index > self.truncated.index);
         if let Some(term) = term {

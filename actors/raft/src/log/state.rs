@@ -249,7 +249,7 @@ pub(crate) fn removal_note(peer: MemberId) -> String {
 }
 
 /// The peer that is named in the note of a removal.
-pub fn remover(note: &str) -> Option<MemberId> {
+pub(crate) fn remover(note: &str) -> Option<MemberId> {
     parse_id(note.strip_prefix(REMOVAL_NOTE)?)
 }
 

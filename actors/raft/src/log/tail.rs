@@ -2,7 +2,7 @@
 //!
 //! Entries enter the tail before they are written, because raft-rs reads them as soon as it has handed
 //! them out (`advance_append_async`). They may leave it once they are on disk, and do so beyond
-//! [`TAIL_KEEP_BYTES`](crate::limits::TAIL_KEEP_BYTES), or, while the state machine has yet to get them, beyond
+//! the memory budget's `tail_keep`, or, while the state machine has yet to get them, beyond
 //! [`TAIL_UNAPPLIED_BYTES`](crate::limits::TAIL_UNAPPLIED_BYTES). What must stay is bounded by the write in flight and
 //! the one collecting.
 //!

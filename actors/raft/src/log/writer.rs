@@ -266,7 +266,7 @@ pub(crate) fn failed(error: &LogError) -> ! {
 
 /// The thread that writes while the Raft thread collects the next batch, and the one that removes old segments.
 #[derive(Debug)]
-pub struct WriterThread {
+pub(crate) struct WriterThread {
     appends: flume::Sender<Append>,
     writer: JoinHandle<()>,
     brief: Arc<BriefWait>,

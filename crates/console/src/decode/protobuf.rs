@@ -30,7 +30,7 @@ pub(super) struct Decoder {
 }
 
 impl Decoder {
-    pub fn for_server() -> Self {
+    pub(crate) fn for_server() -> Self {
         Self {
             is_for_server: true,
             ..Self::default()

@@ -19,7 +19,7 @@ fn mode(version: &str) -> Option<ApplyMode> {
 }
 
 /// A problem blocks a mixed cluster. In a cluster of etcd alone it only prevents adoption.
-pub fn patches(cluster: &Observed<'_>, found: &mut Findings) {
+pub(crate) fn patches(cluster: &Observed<'_>, found: &mut Findings) {
     let is_mixed = cluster.members.iter().any(|it| it.kind() == Some("rusd"));
     let level = if is_mixed {
         Level::Blocker

@@ -32,7 +32,8 @@ const REMEDIES: &[(&str, &str)] = &[
     ("Connection refused", "Start the member. If it runs at another address, add that address to --endpoints."),
     ("no response within", "Check the member's log. It may be stalled, still starting, or at its connection limit."),
 ];
-pub const ADD_ENDPOINT: &str = "Add an address at which you can reach the member to --endpoints.";
+pub(crate) const ADD_ENDPOINT: &str =
+    "Add an address at which you can reach the member to --endpoints.";
 
 fn remedy(cluster: &Observed<'_>, error: &str) -> &'static str {
     if error.contains("not started")

@@ -149,7 +149,7 @@ fn examine(member: &Member, cluster: &Cluster, found: &mut Findings) {
     }
 }
 
-pub fn continuous(cluster: &Observed<'_>, found: &mut Findings) {
+pub(crate) fn continuous(cluster: &Observed<'_>, found: &mut Findings) {
     let members = || cluster.members.iter();
     let values = |name| members().filter_map(move |member| value(member, name));
     if values("rusd_backup_age_seconds").next().is_none() {

@@ -21,7 +21,7 @@ fn raised(cluster: &Cluster) -> BTreeSet<(&str, u64)> {
         .collect()
 }
 
-pub fn alarms_of(cluster: &Cluster, member: &Member) -> Vec<String> {
+pub(crate) fn alarms_of(cluster: &Cluster, member: &Member) -> Vec<String> {
     let own = raised(cluster)
         .into_iter()
         .filter(|it| it.1 == member.listed.id);

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 const DECISIONS_MAX: usize = 16;
 
-pub fn automatic(cluster: &Observed<'_>, found: &mut Findings) {
+pub(crate) fn automatic(cluster: &Observed<'_>, found: &mut Findings) {
     let status = |member: &Member| cluster.details(member)?.membership.as_ref();
     let all: Vec<_> = cluster
         .members

@@ -183,7 +183,7 @@ fn rejections(
     sums.into_iter().map(sentence).collect()
 }
 
-pub fn prefix_quotas(cluster: &Observed<'_>, found: &mut Findings) {
+pub(crate) fn prefix_quotas(cluster: &Observed<'_>, found: &mut Findings) {
     let remedy = "Delete keys of the prefix and compact its history, or raise its quota with `rusdctl quota set`.";
     // The usage is replicated, so the member that has applied the most knows it best.
     let known = cluster.reachable().filter_map(|(member, probe)| {
@@ -220,7 +220,7 @@ pub fn prefix_quotas(cluster: &Observed<'_>, found: &mut Findings) {
     conclude(cluster, found, |_| quotas.is_some(), texts);
 }
 
-pub fn rate_limits(cluster: &Observed<'_>, found: &mut Findings) {
+pub(crate) fn rate_limits(cluster: &Observed<'_>, found: &mut Findings) {
     let remedy = "Find the client with `rusdctl top` and slow it down, or raise the limit with `rusdctl limit set`.";
     for message in rejections(cluster, "rate limit", |it| &it.limits) {
         found.add(Level::Warning, message, remedy);

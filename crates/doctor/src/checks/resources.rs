@@ -12,7 +12,7 @@ const ROUND_TRIP_SECONDS_MAX: f64 = 0.050;
 const CERTIFICATE_WARNING_DAYS: i64 = 30;
 const DAY: i64 = 24 * 60 * 60;
 
-pub const SERVE_METRICS: &str = "Make /metrics available on the member's client URL.";
+pub(crate) const SERVE_METRICS: &str = "Make /metrics available on the member's client URL.";
 
 pub fn quota(cluster: &Observed<'_>, found: &mut Findings) {
     let mut highest = None;

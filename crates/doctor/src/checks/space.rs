@@ -40,7 +40,7 @@ fn report_full(name: &str, amounts: &str, is_paused: bool, found: &mut Findings)
     }
 }
 
-pub fn disk_space(cluster: &Observed<'_>, found: &mut Findings) {
+pub(crate) fn disk_space(cluster: &Observed<'_>, found: &mut Findings) {
     let (mut least, mut unknown) = (None::<f64>, Vec::new());
     for (member, _) in cluster.reachable() {
         let name = member.name();

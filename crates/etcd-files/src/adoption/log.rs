@@ -96,7 +96,10 @@ impl Wal {
     }
 
     /// As [`read`](Self::read), but ignores what follows the last record of a file, as etcd does.
-    pub fn skim<S: Source>(files: &[(String, S)], applied: u64) -> Result<Self, BackupError> {
+    pub(crate) fn skim<S: Source>(
+        files: &[(String, S)],
+        applied: u64,
+    ) -> Result<Self, BackupError> {
         Self::read_files(files, applied, 0, false)
     }
 
@@ -195,7 +198,7 @@ impl Wal {
     }
 
     /// The membership changes after an entry. Those that cannot be decoded are left out.
-    pub fn changes_after(&self, index: u64) -> impl Iterator<Item = ConfChange> {
+    pub(crate) fn changes_after(&self, index: u64) -> impl Iterator<Item = ConfChange> {
         let later = self.changes.iter().filter(move |(at, _)| *at > index);
         later.filter_map(|(_, data)| ConfChange::decode(data).ok())
     }

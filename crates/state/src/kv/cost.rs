@@ -17,7 +17,7 @@ use super::compare::COMPARE_NS;
 const DELETE_NS: u64 = 2_000;
 /// What the compares of a transaction may cost. Deletes have no such bound: whoever wants keys gone must be able to
 /// delete them.
-pub const COMPARES_NS_MAX: u64 = 300_000_000;
+pub(crate) const COMPARES_NS_MAX: u64 = 300_000_000;
 
 /// The cost of a delete.
 pub fn delete_ns(reader: &impl ReadAt, request: &pb::DeleteRangeRequest) -> u64 {

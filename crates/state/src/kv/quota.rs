@@ -10,7 +10,7 @@ const KEY_OVERHEAD_BYTES: u64 = 256;
 pub const LEASE_COST_BYTES: u64 = 64;
 
 /// What so many leases take of the quota. Free again when they end.
-pub fn leases_cost(leases: usize) -> u64 {
+pub(crate) fn leases_cost(leases: usize) -> u64 {
     LEASE_COST_BYTES.saturating_mul(leases as u64)
 }
 

@@ -222,11 +222,6 @@ impl Cost {
     }
 }
 
-/// How many keys a Range would touch, as [`estimate`] counts them.
-pub fn estimated_keys(reader: &impl ReadAt, request: &pb::RangeRequest) -> i64 {
-    i64::try_from(estimate(reader, request).keys).unwrap_or(i64::MAX)
-}
-
 /// What a Range would cost, without reading anything. Dead keys, and those that were alive only at an older revision,
 /// are not counted.
 pub fn estimate(reader: &impl ReadAt, request: &pb::RangeRequest) -> Cost {

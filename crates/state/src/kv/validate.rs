@@ -15,7 +15,7 @@ use super::range::{has_revision_filters, is_default_order};
 /// How deep transactions may nest. The decoder of log entries follows a hundred levels of messages, and each nested
 /// transaction takes two of them; a proposal beyond that could be committed but never applied. The budget of
 /// operations (KV-T08) ends most nesting long before.
-pub const MAX_NESTED_TXNS: usize = 48;
+pub(crate) const MAX_NESTED_TXNS: usize = 48;
 
 /// KV-R01, KV-R05.
 pub fn range(request: &pb::RangeRequest) -> Result<(), EtcdError> {

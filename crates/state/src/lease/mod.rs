@@ -75,11 +75,6 @@ impl Leases {
         self.leases.get(&id).copied()
     }
 
-    /// The lease that a key is attached to.
-    pub fn lease_of(&self, key: &[u8]) -> Option<LeaseId> {
-        self.of_key.get(key).copied()
-    }
-
     /// How many leases exist.
     pub fn len(&self) -> usize {
         self.leases.len()

@@ -36,7 +36,7 @@ use rusd_storage::engine::{Direction, Engine, Tally, Tree, WriteBatch};
 
 use crate::error::StateError;
 
-pub use mode::{write_modes, write_unflagged};
+pub(crate) use mode::{write_modes, write_unflagged};
 pub use roster::Roster;
 pub use rusd_proto::conf_change;
 pub use rusd_proto::member_json::MemberJson;

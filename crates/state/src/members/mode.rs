@@ -59,14 +59,14 @@ fn flagged(members: &[Member], is_unflagged: impl Fn(u64) -> bool) -> Vec<Member
 }
 
 /// Writes the apply modes, unless they are the default.
-pub fn write_modes(modes: Modes, batch: &mut WriteBatch) {
+pub(crate) fn write_modes(modes: Modes, batch: &mut WriteBatch) {
     if modes.is_stored() {
         batch.put(Tree::Member.key(MODES), modes.to_string().into_bytes());
     }
 }
 
 /// Records the `learners` of etcd's Raft configuration that `members` lists as voters.
-pub fn write_unflagged(members: &[Member], learners: &[u64], batch: &mut WriteBatch) {
+pub(crate) fn write_unflagged(members: &[Member], learners: &[u64], batch: &mut WriteBatch) {
     for member in members {
         if !member.is_learner && learners.contains(&member.id) {
             batch.put(tree_key(UNFLAGGED, member.id), Vec::new());

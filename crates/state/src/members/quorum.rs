@@ -8,7 +8,7 @@ use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::MemberId;
 
 /// How long a member must have been connected to count as healthy, as in etcd.
-pub const HEALTHY_AFTER_MS: u64 = 5_000;
+pub(crate) const HEALTHY_AFTER_MS: u64 = 5_000;
 
 /// The cluster as one member sees it.
 pub struct View<'a> {

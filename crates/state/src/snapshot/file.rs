@@ -85,16 +85,8 @@ impl Pin {
 }
 
 /// Opens and verifies the state in an engine that was made of such pages, marks it as installed, and makes it durable.
+/// `has_room` is that of [`MvccStore::open_indexed_within`].
 pub fn open_imported(
-    engine: Arc<dyn Engine>,
-    last: &FilePage,
-    options: MvccOptions,
-) -> Result<StateMachine, StagingError> {
-    open_imported_within(engine, last, options, &|_| true)
-}
-
-/// As [`open_imported`], with [`MvccStore::open_indexed_within`].
-pub fn open_imported_within(
     engine: Arc<dyn Engine>,
     last: &FilePage,
     options: MvccOptions,

@@ -22,7 +22,7 @@ use rusd_storage::{At, MvccOptions, MvccStore, PinnedView, StorageError, Storage
 use thiserror::Error;
 
 use self::file::PinnedFile;
-pub use self::file::{FilePage, open_imported, open_imported_within};
+pub use self::file::{FilePage, open_imported};
 use crate::{Digest, StateError, StateMachine};
 
 /// Bytes after which what is staged is made durable, so that an engine need not keep them in memory.

@@ -74,7 +74,7 @@ pub fn init() {
 }
 
 /// Counts a Snapshot.
-pub fn sent_snapshot(started: Instant) {
+pub(crate) fn sent_snapshot(started: Instant) {
     SNAPSHOT_SECONDS.observe(started.elapsed().as_secs_f64());
 }
 
@@ -84,14 +84,14 @@ pub fn hashed(started: Instant) {
 }
 
 /// Counts a HashKV.
-pub fn hashed_kv(started: Instant) {
+pub(crate) fn hashed_kv(started: Instant) {
     HASH_KV_SECONDS.observe(started.elapsed().as_secs_f64());
 }
 
 /// What a watch stream sends, timed from taking a response until the transport asks for the next one: flow
 /// control is in it.
 #[derive(Debug)]
-pub struct SendLoop {
+pub(crate) struct SendLoop {
     control: LocalHistogram,
     responses: LocalHistogram,
     events: LocalHistogram,

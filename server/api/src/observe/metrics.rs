@@ -121,7 +121,7 @@ static EXTENSIVE: AtomicBool = AtomicBool::new(false);
 
 /// The counters of one call, looked up once.
 #[derive(Debug)]
-pub struct RpcCounters {
+pub(crate) struct RpcCounters {
     kind: CallType,
     labels: [&'static str; 3],
     started: IntCounter,
@@ -178,12 +178,12 @@ impl RpcCounters {
     }
 
     /// Counts a message that was received on a stream.
-    pub fn message_received(&self) {
+    pub(crate) fn message_received(&self) {
         self.received.inc();
     }
 
     /// Counts a message that was sent.
-    pub fn message_sent(&self) {
+    pub(crate) fn message_sent(&self) {
         self.sent.inc();
     }
 

@@ -47,7 +47,7 @@ impl<M: Loggable + Message + 'static> Asked for M {
 
 /// A request that is described before it is carried out: kept, it would keep its values in memory.
 #[derive(Debug)]
-pub struct Described {
+pub(crate) struct Described {
     content: String,
     size_bytes: usize,
     count: u64,
@@ -56,7 +56,7 @@ pub struct Described {
 
 impl Described {
     /// A request that may hold a password, of which even the length is not told.
-    pub fn without_size(request: &(impl Loggable + Message + 'static)) -> Self {
+    pub(crate) fn without_size(request: &(impl Loggable + Message + 'static)) -> Self {
         Self {
             size_bytes: 0,
             ..Self::new(request, 0)

@@ -45,11 +45,11 @@ impl Places {
         self.snap.join(STAGING)
     }
 
-    pub fn staged_store(&self) -> PathBuf {
+    pub(crate) fn staged_store(&self) -> PathBuf {
         self.staging().join("db")
     }
 
-    pub fn staged_log(&self) -> PathBuf {
+    pub(crate) fn staged_log(&self) -> PathBuf {
         self.wal.join(STAGING)
     }
 

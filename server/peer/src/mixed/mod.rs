@@ -13,7 +13,7 @@
 
 mod parts;
 
-pub use super::dial::{AGREEMENT_PATH, HASH_TIMEOUT};
+pub(crate) use super::dial::AGREEMENT_PATH;
 pub use super::visit::Visitor;
 
 use super::metrics;

@@ -44,11 +44,11 @@ use rusd_state::snapshot::Cursor;
 use std::time::Duration;
 
 /// Where a member is told to catch up; behind it, at least how far.
-pub const CATCH_UP_PATH: &str = "/rusd/catch-up/";
+pub(crate) const CATCH_UP_PATH: &str = "/rusd/catch-up/";
 /// Where an image is pushed to.
-pub const IMAGE_PATH: &str = "/raft/snapshot";
+pub(crate) const IMAGE_PATH: &str = "/raft/snapshot";
 /// Where pages are asked for.
-pub const PAGE_PATH: &str = "/rusd/snapshot";
+pub(crate) const PAGE_PATH: &str = "/rusd/snapshot";
 
 /// Where the terms and admissions that belong to a snapshot are asked for.
 pub(super) const LINEAGE_PATH: &str = "/rusd/lineage";

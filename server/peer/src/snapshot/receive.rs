@@ -25,7 +25,7 @@ use rusd_messages::{Index, MemberId, MemberStatus, Port, Term, Writer};
 use rusd_proto::raftpb::SnapshotMetadata;
 use rusd_state::StateMachine;
 use rusd_state::members::write_incarnations;
-use rusd_state::snapshot::open_imported_within;
+use rusd_state::snapshot::open_imported;
 use rusd_storage::MvccOptions;
 use rusd_storage::engine::{EngineDir, Rewrite, WriteBatch};
 use std::fs::File;
@@ -256,8 +256,7 @@ impl Incoming {
         let (staged, last) = file.finish().await?;
         let engine = self.staged.insert(staged).engine().clone();
         let has_room = room::beside(&self.receiver.status);
-        blocking(move || open_imported_within(engine, &last, MvccOptions::default(), &has_room))
-            .await
+        blocking(move || open_imported(engine, &last, MvccOptions::default(), &has_room)).await
     }
 
     async fn stage_image(&mut self) -> Result<StateMachine, FetchError> {

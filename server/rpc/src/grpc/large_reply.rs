@@ -178,7 +178,7 @@ pub(super) fn response<M: Records>(reply: M) -> Result<Response<M>, Status> {
 }
 
 /// Gives a response its large reply for a body, if it has one.
-pub fn in_pieces(mut response: http::Response<Body>) -> http::Response<Body> {
+pub(crate) fn in_pieces(mut response: http::Response<Body>) -> http::Response<Body> {
     match response.extensions_mut().remove::<Large>() {
         Some(large) => response.map(|_| Body::new(Pieces::new(large))),
         None => response,

@@ -118,7 +118,7 @@ impl Flag {
     }
 
     /// The part of its variables after `ETCD_` or `RUSD_`.
-    pub fn variable_suffix(&self) -> String {
+    pub(crate) fn variable_suffix(&self) -> String {
         self.name.replace('-', "_").to_ascii_uppercase()
     }
 }
@@ -129,10 +129,10 @@ pub fn all() -> impl Iterator<Item = &'static Flag> {
 }
 
 /// The flag that names `rusd.toml`.
-pub const CONFIG_FLAG: &str = "config";
+pub(crate) const CONFIG_FLAG: &str = "config";
 
 /// The flag that names etcd's own configuration file.
-pub const CONFIG_FILE_FLAG: &str = "config-file";
+pub(crate) const CONFIG_FILE_FLAG: &str = "config-file";
 
 /// The setting of this name.
 pub fn find(name: &str) -> Option<&'static Flag> {
@@ -218,14 +218,14 @@ pub fn experimental() -> impl Iterator<Item = (&'static str, Alias)> {
 }
 
 /// What the flag `name` means if it is an older spelling.
-pub fn find_alias(name: &str) -> Option<Alias> {
+pub(crate) fn find_alias(name: &str) -> Option<Alias> {
     experimental()
         .find(|(spelling, _)| *spelling == name)
         .map(|(_, alias)| alias)
 }
 
 /// Settings that etcd will drop, and how it says so.
-pub const DEPRECATED: &[(&str, &str)] = &[
+pub(crate) const DEPRECATED: &[(&str, &str)] = &[
     (
         "max-snapshots",
         "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.",

@@ -41,7 +41,7 @@ static COMPRESSED_NAME: LazyLock<Vec<u8>> = LazyLock::new(|| {
 
 /// What is known of the header blocks of one connection.
 #[derive(Debug, Default)]
-pub struct Blocks {
+pub(crate) struct Blocks {
     /// What the client believes to be in the dynamic table, and more; the newest first.
     inserted: VecDeque<Entry>,
     /// Whether an entry was ever withheld. Until then, no index is renumbered.

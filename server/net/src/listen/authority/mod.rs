@@ -34,7 +34,7 @@ const KEPT_BYTES_MAX: usize = 128 << 10;
 
 /// A connection whose `:authority` fields are ones that `h2` takes.
 #[derive(Debug)]
-pub struct AuthorityIo<I> {
+pub(crate) struct AuthorityIo<I> {
     io: I,
     frames: Frames,
     /// To be read before anything else.

@@ -239,7 +239,7 @@ impl Part {
     }
 
     /// Takes memory if there is some, and nobody waits for it.
-    pub fn try_take(&self, bytes: usize) -> Result<Held, Full> {
+    pub(crate) fn try_take(&self, bytes: usize) -> Result<Held, Full> {
         if self.whole.in_line.load(Ordering::Relaxed) > 0 || !self.whole.has_spare_for(bytes) {
             return Err(Full);
         }
@@ -291,12 +291,12 @@ impl Part {
     }
 
     /// Whether anything is held.
-    pub fn holds_any(&self) -> bool {
+    pub(crate) fn holds_any(&self) -> bool {
         self.units.available_permits() < self.whole.limits.part_bytes / UNIT_BYTES
     }
 
     /// Whether something is held that others wait for.
-    pub fn withholds(&self) -> bool {
+    pub(crate) fn withholds(&self) -> bool {
         self.holds_any() && self.whole.waiting.load(Ordering::Relaxed) > 0
     }
 }

@@ -64,7 +64,7 @@ impl Values {
     }
 
     /// All that waits.
-    pub fn take_rest(&mut self) -> Bytes {
+    pub(crate) fn take_rest(&mut self) -> Bytes {
         std::mem::take(self).text.freeze()
     }
 }
