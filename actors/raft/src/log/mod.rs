@@ -62,7 +62,7 @@ use raft::eraftpb::{Entry, EntryType};
 use raft_engine::{Config, MessageExt, ReadableSize, RecoveryMode};
 use rusd_messages::MemberId;
 use rusd_proto::Incarnation;
-use rusd_proto::conf_change::{self, Change, ConfChange};
+use rusd_proto::conf_change::{self, ConfChange};
 use rusd_proto::etcdserverpb::Member;
 use std::fs::{self, File, TryLockError};
 use std::os::unix::fs::DirBuilderExt;
