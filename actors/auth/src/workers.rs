@@ -69,3 +69,30 @@ fn verify(password: &[u8], stored: Bytes, cost: u32) -> Outcome {
     });
     matches.then_some(stored).ok_or(EtcdError::AuthFailed)
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use rusd_messages::auth::Password;
+
+    #[test]
+    fn a_16_only_the_password_matches_its_hash() {
+        let workers = spawn_workers(1, 4).unwrap();
+        let run = |task| {
+            let (reply, outcome) = Reply::channel();
+            assert!(workers.deliver(Work { task, reply }).is_ok());
+            outcome.wait().unwrap()
+        };
+        let hash = || run(Task::Hash(Password::new("right"))).unwrap();
+        let verify = |password, hash| run(Task::Verify(Password::new(password), hash));
+        let right = hash();
+        assert!(right.starts_with(b"$2a$04$"));
+        assert_ne!(hash(), right, "no salt");
+        assert_eq!(verify("right", Some(right.clone())), Ok(right.clone()));
+        let truncated = right.slice(..30);
+        for stored in [Some(truncated), Some(right), Some(Bytes::new()), None] {
+            assert_eq!(verify("", stored), Err(EtcdError::AuthFailed));
+        }
+    }
+}
