@@ -8,13 +8,15 @@ pub fn count(text: &str) -> Option<u64> {
     text.parse().ok().filter(|_| is_plain)
 }
 
-/// Reads bytes, with an optional unit in any case. kB to TB are powers of 1000, and KiB to TiB are powers of 1024. The
+/// Reads bytes, with an optional unit in any case. kB to EB are powers of 1000, and KiB to EiB are powers of 1024. The
 /// B may be left out.
 pub fn size(text: &str) -> Result<u64, String> {
-    // `bytesize` drops a fraction of a byte, which is a forgotten unit, and it saturates.
-    let number = text.trim().trim_end_matches(['b', 'B', ' ']).parse::<f64>();
-    let is_fraction = number.is_ok_and(|it| it.fract() > 0.0);
-    match text.parse().ok().filter(|_| !is_fraction) {
+    // `bytesize` takes a sign and a bare point, drops a fraction of a byte, which is a forgotten unit, and saturates.
+    let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic() || c == ' ');
+    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|it| it.is_ascii_digit());
+    let bytes = text.trim_end_matches(['b', 'B', ' ']).parse::<f64>();
+    let is_valid = number.split('.').all(is_digits) && !bytes.is_ok_and(|it| it.fract() > 0.0);
+    match text.parse().ok().filter(|_| is_valid) {
         None => Err(format!(
             "{text:?} is not a size such as 4096, 100MB or 1.5GiB"
         )),
