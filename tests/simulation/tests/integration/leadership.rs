@@ -97,7 +97,7 @@ cases! {
     lost_packets_outrank_a_priority:
         |it| (it.lossy, it.priorities[0]) = (Some(0), 1),
         |it| assert_causes(it, &["slow_network"]),
-        BlindToRoundTrips => "the moves do not end";
+        BlindToRoundTrips => "other moves than expected";
     a_shutdown_passes_on_the_times_of_leases:
         |it| (it.stopped, it.stops_cleanly) = (vec![0], true),
         |it| assert!(matches!(it.abandoned_s, Some(19..=21)), "{:?}", it.abandoned_s),
