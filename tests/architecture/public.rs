@@ -14,6 +14,13 @@ const DOCUMENTED: &[&str] = &[
     "src/storage/",
 ];
 
+/// File, a part of the finding, why.
+#[rustfmt::skip]
+const EXCEPTIONS: &[(&str, &str, &str)] = &[
+    ("actors/members/src/version.rs", "NotAVersion", "the error of a public type's FromStr"),
+    ("proto/src/release.rs", "NotARelease", "the error of a public type's FromStr"),
+];
+
 const KINDS: [&str; 7] = ["fn", "struct", "enum", "trait", "type", "static", "const"];
 /// The owner of an item outside `impl`.
 const FREE: &str = "-";
@@ -160,8 +167,9 @@ fn declarations(sources: &[Source]) -> Vec<(&str, &Source, Item)> {
 fn needlessly_public(sources: &[Source]) -> Vec<Violation> {
     let mut used: BTreeMap<Option<&str>, BTreeSet<String>> = BTreeMap::new();
     for source in sources {
-        let of_library = used.entry(library(source, sources)).or_default();
-        words(source.tokens.clone(), of_library);
+        // An exported macro expands in other crates.
+        let user = library(source, sources).filter(|_| !source.text.contains("#[macro_export]"));
+        words(source.tokens.clone(), used.entry(user).or_default());
     }
     let (all, mut found) = (declarations(sources), Vec::new());
     for (library, source, item) in &all {
@@ -184,7 +192,8 @@ fn needlessly_public(sources: &[Source]) -> Vec<Violation> {
 
 #[test]
 fn items_are_public_only_for_other_crates() {
-    crate::assert_only(&needlessly_public(&crate::sources()), []);
+    let found = needlessly_public(&crate::sources());
+    crate::assert_only(&found, EXCEPTIONS.iter().map(|it| (it.0, it.1)));
 }
 
 #[test]

@@ -96,7 +96,7 @@ fn an_error_in_a_file_names_the_place_but_no_secret() {
             "(hidden)",
         ),
         (toml, "discovery-password: zq", "--config-file"),
-        (yaml, "[rusd]\ncompare-password = 'zq'", "--config instead"),
+        (yaml, "[rusd]\ncompare-password = 'zq'", "--config takes"),
         (
             yaml,
             "name: a\ndiscovery-password: @zq",

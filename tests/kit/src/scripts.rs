@@ -57,7 +57,7 @@ mod tests {
 
     #[test]
     fn the_files_of_a_folder_are_all_listed() {
-        assert_all_listed("src", &["args.rs", "lib.rs", "scripts.rs"]);
+        assert_all_listed("src", &["args.rs", "interface.rs", "lib.rs", "scripts.rs"]);
     }
 
     #[test]

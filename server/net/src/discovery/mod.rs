@@ -22,7 +22,7 @@ use thiserror::Error;
 pub use dns::lookup_records;
 pub use dns::{Target, read as read_targets};
 pub use registry::{Registry, RegistryError};
-pub use srv::current_urls as srv_urls;
+pub use srv::srv_urls;
 pub use srv::{Located, SrvError, members as members_at};
 
 /// The largest cluster that is found. Nobody founds one that is half as large.

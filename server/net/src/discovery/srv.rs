@@ -98,7 +98,7 @@ pub(super) async fn find(
 }
 
 /// The URLs that the records name now. Empty if the lookup fails.
-pub async fn current_urls(records: &SrvRecords) -> Vec<EtcdUrl> {
+pub async fn srv_urls(records: &SrvRecords) -> Vec<EtcdUrl> {
     lookup(records).await.unwrap_or_default().0
 }
 

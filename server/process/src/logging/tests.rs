@@ -91,7 +91,7 @@ fn o17_pr05_every_line_is_one_json_object_with_level_ts_caller_msg_first() {
         "{first}"
     );
     assert!(
-        first.contains("Z\",\"caller\":\"rusd/logging/tests.rs:"),
+        first.contains("Z\",\"caller\":\"rusd_process/logging/tests.rs:"),
         "{first}"
     );
     assert!(
@@ -135,7 +135,10 @@ fn o17_console_and_text_forms() {
         ("info", "hello", "{\"name\": \"a b\", \"n\": 1}")
     );
     let text = logged(LogFormat::Text, LogLevel::Info, body);
-    assert!(text.contains(" info  rusd/logging/tests.rs:"), "{text}");
+    assert!(
+        text.contains(" info  rusd_process/logging/tests.rs:"),
+        "{text}"
+    );
     assert!(text.ends_with(" hello name=\"a b\" n=1\n"), "{text}");
     let bare = logged(LogFormat::Console, LogLevel::Info, || {
         tracing::info!("hello")
