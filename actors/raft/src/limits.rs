@@ -26,7 +26,7 @@ pub(crate) const WRITE_BATCH_ENTRIES_MAX: usize = 4_096;
 /// Entries of one Apply batch: small enough that the state machine turns to other messages often.
 pub(crate) const APPLY_BATCH_ENTRIES_MAX: usize = 512;
 
-/// Entries handed to the state machine and not yet applied. Below [`APPLY_GAP_MAX`]: the gap is what callers
+/// Entries handed to the state machine and not yet applied. Below `APPLY_GAP_MAX`: the gap is what callers
 /// see as an error, the credit is what bounds the queue.
 pub const APPLY_CREDIT_ENTRIES: usize = 2_048;
 

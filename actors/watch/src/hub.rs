@@ -31,17 +31,17 @@ pub struct HubConfig {
     pub progress_interval_ms: u64,
     /// Any number that clients do not know.
     pub seed: u64,
-    /// [`limits::BATCH_REVISIONS`].
+    /// `limits::BATCH_REVISIONS`.
     pub batch_revisions: usize,
-    /// [`limits::APART_REVISIONS`].
+    /// `limits::APART_REVISIONS`.
     pub apart_revisions: usize,
-    /// [`limits::BATCH_BYTES`].
+    /// `limits::BATCH_BYTES`.
     pub batch_bytes: usize,
-    /// [`limits::PAGE_BYTES`].
+    /// `limits::PAGE_BYTES`.
     pub page_bytes: usize,
-    /// [`limits::RING_BYTES`].
+    /// `limits::RING_BYTES`.
     pub ring_bytes: usize,
-    /// [`limits::RING_REVISIONS`].
+    /// `limits::RING_REVISIONS`.
     pub ring_revisions: usize,
     /// [`limits::WATCHES_BYTES`].
     pub watches_bytes: usize,

@@ -32,7 +32,7 @@ pub fn may_restart() -> bool {
     IS_ALLOWED.load(Ordering::SeqCst)
 }
 
-/// For a program whose server has ended with [`Ended::Removed`](crate::server::Ended::Removed). It returns only if the
+/// For a program whose server has ended with `Ended::Removed`. It returns only if the
 /// member is not to wait for its cluster, or was asked to stop.
 pub fn restart_if_allowed() {
     if may_restart() {

@@ -7,7 +7,7 @@ use std::time::Duration;
 /// The longest duration that Go's 64-bit nanoseconds can hold, about 292 years.
 pub(crate) const MAX_NANOS: u64 = i64::MAX as u64;
 
-/// Reads a duration of at most [`MAX_NANOS`].
+/// Reads a duration of at most `MAX_NANOS`.
 pub fn parse(text: &str) -> Result<Duration, String> {
     let duration = rusd_proto::units::duration(text)?;
     match duration <= Duration::from_nanos(MAX_NANOS) {

@@ -13,11 +13,11 @@
 //! # When
 //!
 //! * After `checkpoint-interval`, if anything was applied.
-//! * When the kept log has grown beyond the larger of [`KEPT_BYTES_MIN`] and 1/32 of the store's logical bytes, or
-//!   beyond the larger of [`KEPT_ENTRIES_MIN`] and 1/32 of its records: raft-engine has an index of all entries in
+//! * When the kept log has grown beyond the larger of `KEPT_BYTES_MIN` and 1/32 of the store's logical bytes, or
+//!   beyond the larger of `KEPT_ENTRIES_MIN` and 1/32 of its records: raft-engine has an index of all entries in
 //!   memory.
-//! * When it has grown beyond a quarter of that, and the last checkpoint is not only [`CALM_MS`] old but also
-//!   [`CALM_SHARE`] times as old as it took to make: so a burst does not leave its log on the disk, and under a small
+//! * When it has grown beyond a quarter of that, and the last checkpoint is not only `CALM_MS` old but also
+//!   `CALM_SHARE` times as old as it took to make: so a burst does not leave its log on the disk, and under a small
 //!   steady load neither log nor memory grow much.
 //! * When there is none, and the log has no beginning: at once.
 //! * When the one there is has turned out damaged: at once, even if nothing was applied.
@@ -25,7 +25,7 @@
 //! A member with company keeps none: it would fetch the state from another one. So its checkpoint goes when a second
 //! voter has started, and by the last rule one is made at once when it is alone again.
 //!
-//! One that fails (a full disk) is tried again after [`RETRY_PAUSE_MS`], and the old one stays. But a disk that is too
+//! One that fails (a full disk) is tried again after `RETRY_PAUSE_MS`, and the old one stays. But a disk that is too
 //! full for a checkpoint must not be filled by the log that is kept for the old one: if the last attempt has failed,
 //! and the log is beyond both twice those minimums and the store's size, the old one is given up, with a warning, and
 //! the log is truncated as if none were kept. The same happens at once when the disk is short of space ([`DiskSpace`]).
@@ -78,7 +78,7 @@ pub struct DiskSpace {
     pub is_short: bool,
     /// Whether writes will soon wait for the engine to persist the earlier ones.
     pub wants_persist: bool,
-    /// Lowers [`KEPT_BYTES_MIN`] on a small disk.
+    /// Lowers `KEPT_BYTES_MIN` on a small disk.
     pub kept_bytes_max: u64,
 }
 

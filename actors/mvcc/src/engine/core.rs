@@ -15,7 +15,7 @@
 //! request when most of the data is gone (`shrink`).
 //!
 //! A copy must overtake the writes. It owes twice the bytes of each batch, and while it owes more than
-//! [`COPY_DEBT_BYTES_MAX`] its pages go before the batches.
+//! `COPY_DEBT_BYTES_MAX` its pages go before the batches.
 #![deny(clippy::disallowed_methods)]
 
 use super::checkpoint::{DiskSpace, Due, Schedule};

@@ -57,7 +57,7 @@ pub async fn lookup(name: &str) -> Result<Vec<Target>, DnsError> {
     lookup_records(name).await.map(targets)
 }
 
-/// As [`lookup`], with priorities and weights.
+/// As `lookup`, with priorities and weights.
 pub async fn lookup_records(name: &str) -> Result<Vec<Record>, DnsError> {
     let failed = |reason: String| DnsError {
         name: name.to_owned(),

@@ -19,7 +19,7 @@ tokio::task_local! {
     static POLLER: Arc<Poller>;
 }
 
-/// The poller of the current connection. None outside of [`run`].
+/// The poller of the current connection. None outside of `run`.
 pub fn poller() -> Option<Arc<Poller>> {
     POLLER.try_with(Arc::clone).ok()
 }

@@ -82,7 +82,7 @@ impl Relay {
         relay
     }
 
-    /// Whether a call has to go through [`Link::route`].
+    /// Whether a call has to go through `Link::route`.
     pub fn is_needed(&self) -> bool {
         self.api.may_need_peer()
     }
