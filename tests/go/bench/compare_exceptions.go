@@ -43,7 +43,7 @@ var exceptions = []exception{
 		onlyDelays: true,
 	},
 	{
-		fault:    "A member that its peers cannot dial restarts beside etcd or an older release.",
+		fault:    "A member that its peers cannot dial restarts beside etcd.",
 		prevents: "Those members would keep counting the original beside an admitted copy.",
 	},
 	{
