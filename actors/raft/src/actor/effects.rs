@@ -29,7 +29,7 @@ impl Raft {
             }
             Effect::RoleChanged(changed) => {
                 for port in &self.links.role_changed {
-                    // Rare, and whoever has stopped already need not know.
+                    // Role changes are rare, and an actor that has stopped does not need them.
                     let _stopped = port.deliver(changed);
                 }
             }

@@ -254,7 +254,7 @@ impl Process {
         }
     }
 
-    /// Whether a probe finds that writes stand still: what `server/api/src/stalls.rs` looks at, with the same limit.
+    /// Whether a probe reports stalled writes. It uses the inputs and the limit of `server/api/src/stalls.rs`.
     pub fn shows_a_stall(&self, host: &Host) -> bool {
         let now_ms = self.now_ms(host);
         let status = &self.status;
