@@ -2,8 +2,8 @@
 //! difference.
 //!
 //! A proposal is made while the state does not show its effect and no proposal for the same subject is on its way.
-//! After an answer it rests for [`RETRY_MS`], whatever the answer was, for the state to show it; one whose effect
-//! shows already does not rest: the next one for the same subject is about something new.
+//! After any answer, it rests until the state shows its effect, for at most [`RETRY_MS`]. The next proposal for the
+//! same subject is then about something new, such as the introduction of a new member, and must not wait.
 //!
 //! What was on its way to a leader that is replaced may be lost without an answer, and rests as if it had failed. To
 //! make it twice does no harm: each says what is to be, and not what is to change.
@@ -160,10 +160,11 @@ impl Reconciler {
     /// What to propose now. Ask after each of the other calls; the outcome of each is to be told to
     /// [`finished`](Self::finished).
     pub fn proposals(&mut self) -> Vec<Proposal> {
-        let due: Vec<Proposal> = self
-            .missing()
-            .filter(|proposal| self.may_try(proposal.subject()))
-            .collect();
+        let mut due: Vec<Proposal> = self.missing().collect();
+        self.attempts.retain(|subject, attempt| {
+            matches!(attempt, Attempt::InFlight) || due.iter().any(|it| it.subject() == *subject)
+        });
+        due.retain(|proposal| self.may_try(proposal.subject()));
         for proposal in &due {
             self.attempts.insert(proposal.subject(), Attempt::InFlight);
         }
@@ -208,12 +209,8 @@ impl Reconciler {
             (self.acknowledged, self.repeats) = (true, false);
         }
         let subject = proposal.subject();
-        if !self.missing().any(|proposal| proposal.subject() == subject) {
-            self.attempts.remove(&subject);
-            return false;
-        }
         self.attempts.insert(subject, self.rest());
-        true
+        self.missing().any(|proposal| proposal.subject() == subject)
     }
 
     fn rest(&self) -> Attempt {
