@@ -5,6 +5,7 @@
 //! so [`MvccStore::new`](crate::MvccStore::new) sits on top of it.
 
 mod flusher;
+mod lock;
 
 use std::io::{Read, Write};
 use std::ops::ControlFlow;
@@ -16,6 +17,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use self::flusher::Flusher;
+use self::lock::DirLock;
 use crate::engine::{
     Capabilities, Direction, Engine, EngineDir, EngineError, EngineKind, EngineOptions,
     EngineStats, Tally, Tree, Visit, WriteBatch,
@@ -105,6 +107,8 @@ struct Inner {
     writing: Mutex<()>,
     /// Why a flush failed. The kernel may have dropped the pages, so a later success would prove nothing.
     flush_failure: OnceLock<String>,
+    /// It is the last field, so that it is released after the engine is dropped.
+    lock: Mutex<Option<DirLock>>,
 }
 
 impl Inner {
@@ -134,6 +138,7 @@ impl Backend {
             kind: config.engine,
             cache_bytes: config.cache_size_mb.saturating_mul(1 << 20),
         };
+        let lock = DirLock::take(&config.data_dir)?;
         let dir = EngineDir::open(&config.data_dir, &options)?;
         let inner = Arc::new(Inner {
             dir,
@@ -141,6 +146,7 @@ impl Backend {
             gate: RwLock::new(()),
             writing: Mutex::new(()),
             flush_failure: OnceLock::new(),
+            lock: Mutex::new(Some(lock)),
         });
         let (interval, flushed) = (
             Duration::from_millis(config.flush_interval_ms),
@@ -205,10 +211,14 @@ impl Backend {
         mut next_page: impl FnMut() -> StorageResult<Vec<(Bytes, Bytes)>>,
     ) -> StorageResult<()> {
         let _nobody_writes = self.inner.writing.lock();
+        self.inner.check_flushes()?;
+        if self.inner.lock.lock().is_none() {
+            return Err(EngineError::Closed { engine: "backend" }.into());
+        }
         let rewrite = self.inner.dir.begin_rewrite()?;
         let mut fill = || loop {
             match next_page()? {
-                page if page.is_empty() => return StorageResult::Ok(()),
+                page if page.is_empty() => return StorageResult::Ok(rewrite.engine().persist()?),
                 page => rewrite.engine().bulk_load(&mut page.into_iter())?,
             }
         };
@@ -217,7 +227,11 @@ impl Backend {
             return Err(error);
         }
         let _nobody_reads = self.inner.gate.write();
-        Ok(self.inner.dir.switch(rewrite)?.destroy()?)
+        // After a failure, `CURRENT` may name either engine. The next open would then drop all later writes.
+        let retired = self.inner.dir.switch(rewrite).inspect_err(|error| {
+            self.inner.flush_failure.get_or_init(|| error.to_string());
+        })?;
+        Ok(retired.destroy()?)
     }
 
     /// Applies a batch: all of it or nothing, over all trees.
@@ -443,9 +457,9 @@ impl Engine for Backend {
     }
 
     fn write(&self, batch: &WriteBatch) -> Result<(), EngineError> {
-        self.inner.check_flushes()?;
         {
             let _writer = self.inner.writing.lock();
+            self.inner.check_flushes()?;
             self.inner.dir.engine().write(batch)?;
         }
         match &self.flusher {
@@ -477,7 +491,8 @@ impl Engine for Backend {
     }
 
     fn close(&self) -> Result<(), EngineError> {
-        let _gate = self.inner.gate.read_recursive();
+        let _nobody_writes = self.inner.writing.lock();
+        let _released_at_the_end = self.inner.lock.lock().take();
         self.inner.dir.engine().close()?;
         self.inner.check_flushes()
     }
@@ -525,6 +540,47 @@ mod tests {
         backend.close().unwrap();
         drop(backend);
         assert_eq!(all(&open(dir.path())), before);
+    }
+
+    #[test]
+    fn no_write_is_lost_after_a_rewrite_that_failed_at_any_point() {
+        let mut batch = WriteBatch::new();
+        batch.put(Tree::Lease.key(b"7"), "ttl");
+        for at in 0.. {
+            let dir = tempfile::tempdir().unwrap();
+            let backend = open(dir.path());
+            let has_survived = crate::engine::survives(at, || backend.defragment());
+            let is_written = backend.write(&batch).is_ok();
+            drop(backend);
+            assert_eq!(
+                all(&open(dir.path())).len(),
+                usize::from(is_written),
+                "{at}"
+            );
+            if has_survived {
+                assert!(at > 0 && is_written);
+                break;
+            }
+        }
+    }
+
+    #[test]
+    fn a_second_open_is_refused_while_no_engine_is_locked() {
+        let dir = tempfile::tempdir().unwrap();
+        let backend = open(dir.path());
+        // A rewrite also releases the engine that a second open has just found in `CURRENT`.
+        backend.inner.dir.engine().close().unwrap();
+        let config = BackendConfig {
+            data_dir: dir.path().to_owned(),
+            ..BackendConfig::default()
+        };
+        let refused = Backend::new(config).err().unwrap().to_string();
+        assert!(refused.contains("has it open"), "{refused}");
+        backend.close().unwrap();
+        let second = open(dir.path());
+        let mut snapshot = Vec::new();
+        second.snapshot(&mut snapshot).unwrap();
+        backend.replace(&mut snapshot.as_slice()).unwrap_err();
     }
 
     #[test]

@@ -64,6 +64,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+#[cfg(test)]
+pub(crate) use self::crash::counted::survives;
 #[cfg(target_os = "linux")]
 pub use self::sled::sync_log;
 pub use ::store::block::OnFull;
