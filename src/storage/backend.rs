@@ -207,6 +207,10 @@ impl Backend {
     /// Rewrites the data to give unused space back. Writes wait for it.
     pub fn defragment(&self) -> BackendResult<()> {
         let _open = self.enter()?;
+        // A read or a crash may have interrupted the last compaction.
+        if let Some(history) = self.history.get() {
+            history.compactor().remove_superseded()?;
+        }
         Ok(self.files.defragment()?)
     }
 
@@ -248,8 +252,12 @@ impl History {
         if revision <= 0 {
             return Ok(());
         }
+        self.compactor().compact_to(revision)
+    }
+
+    fn compactor(&self) -> rusd_storage::Compactor {
         let mode = rusd_storage::CompactionMode::Revision(0);
-        rusd_storage::Compactor::new(self.writer.clone(), mode, 0).compact_to(revision)
+        rusd_storage::Compactor::new(self.writer.clone(), mode, 0)
     }
 
     /// As [`compact`](Self::compact), but a revision that is already compacted is no error.

@@ -106,15 +106,23 @@ impl Compactor {
         store.compact(revision)?;
         // Readers must see the compacted revision before a step removes anything.
         store.commit()?;
-        loop {
-            MutexGuard::bump(&mut store);
+        drop(store);
+        self.remove_superseded()
+    }
+
+    /// Removes the records that compactions have superseded. It leaves those that a running read needs.
+    pub fn remove_superseded(&self) -> StorageResult<()> {
+        let mut store = self.store.lock();
+        while store.compaction_pending().is_some() {
             store.check_commits()?;
             let step = store.compact_step(STEP_RECORDS)?;
             store.commit()?;
-            if step.finished || step.blocked {
-                return Ok(());
+            if step.blocked {
+                break;
             }
+            MutexGuard::bump(&mut store);
         }
+        Ok(())
     }
 
     /// Notes the revision of now and returns that of one retention ago.

@@ -197,6 +197,30 @@ fn compaction_and_defragmentation_give_space_back() {
 }
 
 #[test]
+fn a_defragmentation_frees_what_an_interrupted_compaction_has_left() {
+    let dir = tempfile::tempdir().unwrap();
+    let files = rusd_storage::Backend::new(rusd_storage::BackendConfig {
+        data_dir: dir.path().to_owned(),
+        ..Default::default()
+    });
+    let mut inner = rusd_storage::MvccStore::new(files.unwrap()).unwrap();
+    let mut value = vec![0; 64 << 10];
+    for _ in 0..200 {
+        rand::fill(&mut value[..]);
+        inner.put(b"k", &value, 0).unwrap();
+    }
+    inner.compact(201).unwrap();
+    inner.commit().unwrap();
+    drop(inner);
+
+    let backend = open(dir.path(), false);
+    let store = MvccStore::new(backend.clone()).unwrap();
+    assert_eq!(store.compact_revision(), 201);
+    backend.defragment().unwrap();
+    assert!(backend.size() < 100 * (64 << 10), "{}", backend.size());
+}
+
+#[test]
 fn compression_shrinks_the_values_of_the_store() {
     let [plain, compressed] = [false, true].map(|compression| {
         let dir = tempfile::tempdir().unwrap();
