@@ -13,6 +13,7 @@ use rusd_messages::ticker::{Ticker, Ticking};
 use rusd_messages::{Pending, Port, Proposer, RaftStatus, Reply, RoleChanged, Stop, receive};
 use rusd_proto::ApplyResult;
 use std::sync::Arc;
+use std::task::Wake;
 
 /// What the members actor sends to and reads.
 pub struct Links {
@@ -51,6 +52,18 @@ pub struct Members {
 
 impl Actor for Members {
     type Context = Context<Self>;
+}
+
+/// A connection to a peer has begun or ended.
+pub(crate) struct ConnectionsChanged;
+
+/// Sends [`ConnectionsChanged`].
+pub(crate) struct Notifier(pub(crate) Port<ConnectionsChanged>);
+
+impl Wake for Notifier {
+    fn wake(self: Arc<Self>) {
+        let _one_is_queued = self.0.tell(ConnectionsChanged);
+    }
 }
 
 fn answer(reply: &mut Reply<()>) {
@@ -155,6 +168,10 @@ receive! { ticking Members:
         changed.alarms.iter().for_each(|it| metrics::alarm(it, &changed.published));
         let facts = actor.facts();
         actor.turn(|core| core.changed(changed, &facts));
+    };
+    ConnectionsChanged => |actor, _changed, context| {
+        let facts = actor.facts();
+        actor.turn(|core| core.connected(&facts));
     };
     RaiseAlarm => |actor, raise, context| actor.turn(|core| core.raise(raise));
     PeerVerdict => |actor, verdict, context| {

@@ -121,14 +121,18 @@ impl Core {
         self.waiting.wait(alarm, reply, &self.published);
     }
 
-    pub(crate) fn tick(&mut self, now_ms: u64, facts: &Facts) {
+    pub(crate) fn connected(&mut self, facts: &Facts) {
         let versions =
             (facts.connections.iter()).filter_map(|(id, it)| Some((*id, it.version.parse().ok()?)));
         self.reconciler.connected(versions.collect());
+        self.watch_modes(facts);
+    }
+
+    pub(crate) fn tick(&mut self, now_ms: u64, facts: &Facts) {
+        self.connected(facts);
         self.reconciler.tick(now_ms);
         self.participation.tick(now_ms);
         self.clear_nospace(now_ms, facts.space);
-        self.watch_modes(facts);
         if self.has_joined {
             self.follow_modes(now_ms, facts);
         }

@@ -1,6 +1,6 @@
 //! How the members actor is started, and what it receives.
 
-use crate::actor::{Links, Members};
+use crate::actor::{Links, Members, Notifier};
 use crate::core::Core;
 use crate::metrics;
 use crate::participation::Participation;
@@ -9,6 +9,7 @@ use actix::ArbiterHandle;
 use rusd_messages::members::{MembersChanged, RaiseAlarm};
 use rusd_messages::participation::PeerVerdict;
 use rusd_messages::{Mailbox, Port, RoleChanged, Stop, Tick};
+use std::sync::Arc;
 
 /// Changes of members, alarms and version are rare; the credits of Apply bound them.
 const CHANGES_QUEUE: usize = 4_096;
@@ -18,6 +19,8 @@ const ALARMS_QUEUE: usize = 4_096;
 const VERDICTS_QUEUE: usize = 1_024;
 /// Role changes come seconds apart.
 const ROLES_QUEUE: usize = 64;
+/// One may be in work, and one waits. Each reads all connections.
+const CONNECTIONS_QUEUE: usize = 2;
 
 /// What the members actor receives.
 #[derive(Clone, Debug)]
@@ -59,6 +62,8 @@ pub fn start(
     links: Links,
 ) {
     metrics::init();
+    let notifier = Notifier(mailbox.port("members_connections", CONNECTIONS_QUEUE));
+    links.connections.wake_on_change(Arc::new(notifier).into());
     mailbox.start(
         arbiter,
         Members::new(Core::new(config, participation), links),

@@ -6,6 +6,7 @@ use prost::Message;
 use rusd_members::participation::{Participation, ParticipationConfig};
 use rusd_members::version::ClusterVersion;
 use rusd_members::{Links, MembersConfig, Ports, Space};
+use rusd_messages::cells::connections::{Connection, Connections};
 use rusd_messages::leadership::Joined;
 use rusd_messages::members::{AlarmChange, MembersChanged, RaiseAlarm};
 use rusd_messages::participation::{PeerVerdict, Ruling, Verdict};
@@ -23,6 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 struct World {
     ports: Ports,
+    connections: Arc<Connections>,
     raft: Probe<Propose>,
     joined: Pending<()>,
     leadership: Probe<Joined>,
@@ -66,12 +68,13 @@ fn with_supervised(
         let (rule, rulings) = Port::probe(10);
         let ((tell_removed, removed), (tell_exit, exit)) = (Reply::channel(), Reply::channel());
         let (tell_leadership, leadership) = Port::probe(1);
+        let connections = Arc::new(Connections::default());
         let links = Links {
             proposer,
             leadership: tell_leadership,
             joined: reply,
             raft: Arc::default(),
-            connections: Arc::default(),
+            connections: connections.clone(),
             rulings: rule,
             poll: Port::probe(1).0,
             removed: tell_removed,
@@ -90,6 +93,7 @@ fn with_supervised(
         rusd_members::start(mailbox, &arbiter.handle(), config, core, links);
         let world = World {
             ports,
+            connections,
             raft,
             joined,
             leadership,
@@ -287,5 +291,35 @@ fn m_01_nospace_is_cleared_by_one_proposal_at_a_time() {
         world.tick(9_000);
         world.stop();
         assert!(world.raft.next().is_none());
+    });
+}
+
+#[test]
+fn a_peer_that_connects_is_noticed_without_a_tick() {
+    with_actor(|world| {
+        let member = |id| Member {
+            id,
+            ..Member::default()
+        };
+        let published = Arc::new(Published {
+            members: vec![member(0xa), member(0xb)],
+            cluster_version: Some("3.6.0".to_owned()),
+            ..Published::default()
+        });
+        let alarms = Vec::new();
+        let changed = MembersChanged { published, alarms };
+        world.ports.changed.deliver(changed).unwrap();
+        world.lead();
+        let (request, _publish) = world.proposed();
+        assert!(request.cluster_member_attr_set.is_some());
+
+        let upgraded = Connection {
+            since_ms: 0,
+            version: "3.7.0".to_owned(),
+            is_etcd: true,
+        };
+        world.connections.set(MemberId(0xb), Some(upgraded));
+        assert_eq!(world.proposed().0.cluster_version_set.unwrap().ver, "3.7.0");
+        world.stop();
     });
 }

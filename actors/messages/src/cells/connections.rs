@@ -5,7 +5,8 @@ use super::peer_health::PeerHealth;
 use crate::MemberId;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{PoisonError, RwLock};
+use std::sync::{OnceLock, PoisonError, RwLock};
+use std::task::Waker;
 
 /// A member that a stream stands with.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +26,7 @@ pub struct Connections(
     RwLock<BTreeMap<MemberId, (u64, u64)>>,
     AtomicU64,
     PeerHealth,
+    OnceLock<Waker>,
 );
 
 impl Connections {
@@ -41,6 +43,14 @@ impl Connections {
         }
         drop(all);
         self.health().wake();
+        if let Some(reader) = self.4.get() {
+            reader.wake_by_ref();
+        }
+    }
+
+    /// Wakes `reader` when a connection begins or ends.
+    pub fn wake_on_change(&self, reader: Waker) {
+        self.4.get_or_init(|| reader);
     }
 
     /// Whether a member is connected, and runs rusd.
