@@ -5,10 +5,13 @@
 //! over the streams that have room, in turn; a watcher whose next revision lies in the part is sent what it
 //! wants of it, moves on to its end, and lines up again at the back or becomes synced. So one page serves
 //! everybody who needs it, each stream and each watcher gets its turn, and a stream whose client does not read
-//! waits alone. There is one request for history at a time; which watcher's revision it starts at, rotates.
+//! waits alone.
+//!
+//! There is one request for history at a time. Most start at the watcher that is furthest behind. It collects the
+//! others at their revisions, so they share one pass. The rest go round-robin, so a long replay starves nobody.
 
 use crate::hub::{HistoryRequest, Hub, Page};
-use crate::limits::ROUNDS_PER_TURN;
+use crate::limits::{ROUND_ROBIN_PAGES, ROUNDS_PER_TURN};
 use crate::matching::Matching;
 use crate::range::Range;
 use crate::watcher::State;
@@ -272,50 +275,65 @@ impl Hub {
         KeySet::new(intervals.collect())
     }
 
-    /// Reuses an earlier page or asks for one, unless a request is in flight. The next call is for another watcher.
-    fn ask(&mut self) {
-        if self.asked.is_some() || self.retry_at_tick {
-            return;
-        }
-        for _ in 0..self.ready.len() {
-            self.ready.rotate_left(1);
-            let Some(stream) = self.ready.back() else {
-                return;
-            };
+    /// The old watcher whose revision the next page starts at. Its stream has room.
+    fn next_to_serve(&mut self) -> Option<u32> {
+        for stream in &self.ready {
             let stream = &mut self.streams[*stream];
             // A page that the stream cannot take would be replaced by the next one, and read again.
             stream.blocked |= !stream.old.is_empty() && !stream.sink.has_room();
-            if stream.blocked {
-                continue;
+        }
+        let waits = |stream: &u32| {
+            let stream = &self.streams[*stream];
+            !stream.blocked && !stream.old.is_empty()
+        };
+        let first = self.ready.iter().position(waits)?;
+        let stream = self.ready[first];
+        self.pages_chosen += 1;
+        if !self.pages_chosen.is_multiple_of(ROUND_ROBIN_PAGES) {
+            let streams = self.ready.iter().filter(|stream| waits(stream));
+            let keys = streams.flat_map(|stream| self.streams[*stream].old.iter().copied());
+            let oldest = keys.min_by_key(|key| self.watchers[*key].next_revision);
+            // If that is the next one in line, the page counts as its turn.
+            if oldest.as_ref() != self.streams[stream].old.front() {
+                return oldest;
             }
-            let Some(key) = stream.old.pop_front() else {
-                continue;
-            };
-            stream.old.push_back(key);
-            let watcher = &self.watchers[key];
-            if let Some(page) =
-                self.earlier_pages
-                    .take(watcher.next_revision, watcher.wants.previous, self.now_ms)
-            {
-                return self.set_page(page);
-            }
-            let request = HistoryRequest {
-                token: self.next_token,
-                from_revision: self.watchers[key].next_revision,
-                through_revision: self.revision,
-                // A stream holds what it was sent of a page until its client reads it.
-                max_bytes: part_of_one(
-                    self.config.unread_bytes,
-                    self.config.page_bytes,
-                    self.streams.len(),
-                ),
-                with_previous: self.previous_wanted() > 0,
-            };
-            self.next_token += 1;
-            self.asked_keys = Arc::new(self.keys_waiting_at(request.from_revision));
-            self.asked = Some(request);
-            self.to_ask = Some(request);
+        }
+        self.ready.rotate_left(first + 1);
+        let old = &mut self.streams[stream].old;
+        old.rotate_left(1);
+        old.back().copied()
+    }
+
+    /// Reuses an earlier page or asks for one, unless a request is in flight.
+    fn ask(&mut self) {
+        if self.old == 0 || self.asked.is_some() || self.retry_at_tick {
             return;
         }
+        let Some(key) = self.next_to_serve() else {
+            return;
+        };
+        let watcher = &self.watchers[key];
+        if let Some(page) =
+            self.earlier_pages
+                .take(watcher.next_revision, watcher.wants.previous, self.now_ms)
+        {
+            return self.set_page(page);
+        }
+        let request = HistoryRequest {
+            token: self.next_token,
+            from_revision: watcher.next_revision,
+            through_revision: self.revision,
+            // A stream holds what it was sent of a page until its client reads it.
+            max_bytes: part_of_one(
+                self.config.unread_bytes,
+                self.config.page_bytes,
+                self.streams.len(),
+            ),
+            with_previous: self.previous_wanted() > 0,
+        };
+        self.next_token += 1;
+        self.asked_keys = Arc::new(self.keys_waiting_at(request.from_revision));
+        self.asked = Some(request);
+        self.to_ask = Some(request);
     }
 }

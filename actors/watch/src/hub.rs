@@ -147,6 +147,8 @@ pub struct Hub {
     pub(crate) to_ask: Option<HistoryRequest>,
     pub(crate) retry_at_tick: bool,
     pub(crate) next_token: u64,
+    /// How often a watcher was chosen for the next page.
+    pub(crate) pages_chosen: u64,
     pub(crate) unsynced: usize,
     pub(crate) old: usize,
     pub(crate) wants_previous: usize,
@@ -184,6 +186,7 @@ impl Hub {
             to_ask: None,
             retry_at_tick: false,
             next_token: 0,
+            pages_chosen: 0,
             unsynced: 0,
             old: 0,
             wants_previous: 0,

@@ -20,6 +20,8 @@ pub const RING_BYTES: usize = MemoryBudget::AMPLE.store.watch_ring;
 pub(crate) const RING_REVISIONS: usize = 16 * 1024;
 /// Pages taken from the ring before other messages get their turn.
 pub(crate) const ROUNDS_PER_TURN: usize = 8;
+/// One page of history in so many is chosen round-robin. That adds at most half to the cost of one shared pass.
+pub(crate) const ROUND_ROBIN_PAGES: u64 = 3;
 
 /// A stream's queue. It is short, because queued responses are not merged, and a response costs a client as much as
 /// several events. The backlog of a slow client waits in the ring, and comes in one response per watch. The bytes are

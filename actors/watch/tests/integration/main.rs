@@ -4,5 +4,6 @@
 mod actor;
 mod backlog;
 mod model;
+mod replays;
 mod scripts;
 mod support;
