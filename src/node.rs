@@ -174,12 +174,15 @@ impl Node {
         graph.start_raft(raft, &threads)?;
         rewrite_if(has_grown, &graph);
         let stops = backup.with_stops(graph.ports.stops());
-        let compactor = graph.ports.compactor.configure.clone();
+        let (compactor, demand) = (
+            graph.ports.compactor.configure.clone(),
+            graph.demand.clone(),
+        );
         let (peers, links, store) = ((peers, listed), (&graph, ends), (data_dir, engines));
         let peering = Peering::start(peers, &requests, start, links, store);
         backup.connect(&peering.peers);
         let api = api(requests, identity, graph, &peering, (&monitor, &backup))?;
-        let tuner = Tuner::start(api.clone(), compactor, data_dir.store.clone());
+        let tuner = Tuner::start(api.clone(), compactor, demand, data_dir.store.clone());
         data_dir.share();
         Ok(Self {
             tuner,

@@ -86,6 +86,8 @@ pub struct Graph {
     pub request_ids: Arc<RequestIds>,
     /// With whom this member is connected.
     pub connections: Arc<Connections>,
+    /// What the watch hub and the state machine share.
+    pub demand: Arc<WatchDemand>,
     /// Messages for the other members.
     pub outbox: Arc<Outbox>,
 }
@@ -249,9 +251,10 @@ impl Graph {
             status,
             request_ids,
             connections,
+            demand,
             outbox: Arc::new(Outbox::new(budget)),
         };
-        graph.start_watch(boxes.watch, threads, parts.watch, demand)?;
+        graph.start_watch(boxes.watch, threads, parts.watch)?;
         graph.start_lease(boxes.lease, threads, parts.lease);
         graph.start_compactor(boxes.compactor, threads, parts.compactor);
         graph.start_consistency(boxes.consistency, threads, checker);
@@ -273,16 +276,15 @@ impl Graph {
         mailbox: Mailbox<watch::Watch>,
         threads: &Threads,
         config: WatchConfig,
-        demand: Arc<WatchDemand>,
     ) -> io::Result<()> {
         let (views, readers) = (
             &self.publications.views,
             Pools::for_machine(self.budget).history,
         );
         let links = watch::Links {
-            history: readers::spawn_history(views, demand.clone(), readers, self.budget)?,
+            history: readers::spawn_history(views, self.demand.clone(), readers, self.budget)?,
             wake: self.ports.wake.0.clone(),
-            demand,
+            demand: self.demand.clone(),
         };
         watch::start(mailbox, &threads.watch, config, self.budget, links);
         Ok(())

@@ -6,8 +6,8 @@ use crate::support;
 
 use bytes::Bytes;
 use etcd_client::{
-    AlarmAction, AlarmOptions, AlarmType, DeleteOptions, EventType, GetOptions, LeaseGrantOptions,
-    Txn, TxnOp, WatchOptions,
+    AlarmAction, AlarmOptions, AlarmType, CompactionOptions, DeleteOptions, EventType, GetOptions,
+    LeaseGrantOptions, Txn, TxnOp, WatchOptions,
 };
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
@@ -279,6 +279,67 @@ async fn kv_d01_a_bulk_delete_is_one_revision_with_every_event_and_survives_a_ki
         let events = next_events(&mut resumed).await;
         assert_eq!(events.len(), 1);
         assert_eq!(events[0].kv().unwrap().mod_revision(), changed);
+    }
+}
+
+#[tokio::test]
+async fn w_07_a_slow_watcher_outlasts_a_compaction_and_does_not_delay_a_physical_one() {
+    const PUTS: i64 = 200;
+    let value = |revision: i64| vec![revision as u8; 100_000];
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path(), &Options::default());
+    let mut client = server.client().await;
+    client.put("k", value(2), None).await.unwrap();
+    let mut watches = Vec::new();
+    for _ in 0..2 {
+        let options = WatchOptions::new().with_prev_key();
+        let mut own = server
+            .client()
+            .await
+            .watch_client()
+            .max_decoding_message_size(16 * MIB);
+        let mut watch = own.watch("k", Some(options)).await.unwrap();
+        assert!(watch.message().await.unwrap().unwrap().created());
+        watches.push(watch);
+    }
+    let newest = 2 + PUTS;
+    for revision in 3..=newest {
+        client.put("k", value(revision), None).await.unwrap();
+    }
+    client.compact(newest, None).await.unwrap();
+
+    // Everybody else sees the compaction at once.
+    let options = GetOptions::new().with_revision(newest - 1);
+    let refused = client.get("k", Some(options)).await.unwrap_err();
+    assert!(refused.to_string().contains("has been compacted"));
+    let options = WatchOptions::new().with_start_revision(newest - 1);
+    let mut late = client.watch("k", Some(options)).await.unwrap();
+    assert!(late.message().await.unwrap().unwrap().created());
+    assert_eq!(
+        late.message().await.unwrap().unwrap().compact_revision(),
+        newest
+    );
+    assert_eq!(client.hash_kv(0).await.unwrap().compact_version(), newest);
+
+    let mut next = 3;
+    while next <= newest {
+        let events = next_events(&mut watches[0]).await;
+        assert!(!events.is_empty(), "cancelled before {next}");
+        for event in events {
+            assert_eq!(event.kv().unwrap().mod_revision(), next);
+            assert!(event.prev_kv().unwrap().value() == value(next - 1));
+            next += 1;
+        }
+    }
+
+    // The other watcher has read nothing.
+    client.put("k", "", None).await.unwrap();
+    let physical = CompactionOptions::new().with_physical();
+    client.compact(newest + 1, Some(physical)).await.unwrap();
+    let mut sent = 0;
+    while let events @ [_, ..] = &next_events(&mut watches[1]).await[..] {
+        sent += events.len() as i64;
+        assert!(sent < PUTS, "its history was kept");
     }
 }
 

@@ -19,6 +19,7 @@ pub mod response;
 
 pub use crate::cells::sink::{self, Credits, Sink, SinkLimits, SinkReader, part_of_one, sink};
 pub use crate::cells::watch_demand::{self as demand, WatchDemand};
+pub(crate) use events::Unsent;
 pub use events::{EventBudget, Unread};
 pub use response::{Content, Events, Response, WatchRefusal};
 
@@ -89,7 +90,7 @@ pub struct Lagged {
     pub through: i64,
 }
 
-/// The compacted revision moved: watchers that still need something at or below it are cancelled.
+/// The compacted revision moved: watchers that still need something below it are cancelled, unless a hold keeps that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compacted {
     /// The new compacted revision.

@@ -4,6 +4,7 @@
 //! most one request for history. [`Hub::turn`] is called after each message, or after a few.
 
 mod check;
+mod compaction;
 mod pages;
 mod relay;
 
@@ -16,7 +17,7 @@ use crate::stream::Stream;
 use crate::watcher::{State, Watcher};
 use rusd_messages::cells::history_holds::HistoryHold;
 use rusd_messages::cells::key_set::KeySet;
-use rusd_messages::cells::watch_demand::KeySpan;
+use rusd_messages::cells::watch_demand::{KeySpan, WatchDemand};
 use rusd_messages::watch::{
     Content, EventBudget, HistoryError, HistoryRevisions, Response, RevisionEvents, Sink, StreamId,
 };
@@ -125,6 +126,10 @@ pub struct Hub {
     pub(crate) watchers: Slab<Watcher>,
     /// Of the watchers that are behind only because the hub has missed revisions. A compaction does not cancel them.
     pub(crate) holds: BTreeMap<u32, HistoryHold>,
+    /// Has the holds that keep compacted history for watchers. Without it, a compaction cancels them.
+    demand: Option<Arc<WatchDemand>>,
+    /// Whether a watcher needed compacted history at the last check.
+    needs_compacted: bool,
     pub(crate) groups: Groups,
     pub(crate) ring: Ring,
     pub(crate) budget: EventBudget,
@@ -169,6 +174,8 @@ impl Hub {
             stream_ids: HashMap::new(),
             watchers: Slab::default(),
             holds: BTreeMap::new(),
+            demand: None,
+            needs_compacted: false,
             groups: Groups::new(config.seed),
             ring: Ring::new(config.ring_bytes, config.ring_revisions),
             budget: EventBudget::new(usize::MAX),
@@ -483,40 +490,6 @@ impl Hub {
         self.cancel_compacted(0);
     }
 
-    /// The compacted revision has moved: watchers that need something below it are cancelled (W-07).
-    pub fn compacted(&mut self, revision: i64) {
-        self.compacted_through(revision, 0);
-    }
-
-    fn compacted_through(&mut self, revision: i64, removed_through: i64) {
-        self.pass_on();
-        self.compacted = self.compacted.max(revision);
-        self.cancel_compacted(removed_through);
-    }
-
-    /// Cancels the watchers that wait for what is compacted away. A hold protects only above `removed_through`.
-    fn cancel_compacted(&mut self, removed_through: i64) {
-        let revision = self.compacted;
-        let behind = self
-            .watchers
-            .iter()
-            .filter(|(_, watcher)| watcher.state != State::Synced);
-        let lost: Vec<u32> = behind
-            .filter(|(_, watcher)| watcher.next_revision < revision)
-            .filter(|(key, it)| {
-                !self.holds.contains_key(key) || it.next_revision <= removed_through
-            })
-            .map(|(key, _)| key)
-            .collect();
-        for key in lost {
-            let watcher = &self.watchers[key];
-            let (stream, watch_id) = (watcher.stream, watcher.watch_id);
-            self.streams[stream].watchers.remove(&watch_id);
-            self.forget(key);
-            self.respond_compacted(stream, watch_id, revision);
-        }
-    }
-
     /// A page of history has come.
     pub fn history_page(&mut self, token: u64, result: Result<HistoryRevisions, HistoryError>) {
         let Some(asked) = self.asked.take_if(|asked| asked.token == token) else {
@@ -574,6 +547,7 @@ impl Hub {
             return;
         };
         self.streams[stream].blocked = false;
+        self.streams[stream].holding_since_ms = None;
         if !self.streams[stream].is_synced() {
             self.streams[stream].page_is_news = true;
             self.make_ready(stream);
@@ -589,6 +563,9 @@ impl Hub {
         self.now_ms = now_ms;
         self.retry_at_tick = false;
         self.earlier_pages.tick(now_ms);
+        if self.needs_compacted {
+            self.narrow_hold();
+        }
         let told = self.tell_progress();
         let due_ms = |stream: &Stream| stream.progress_from.map_or(stream.progress_at_ms, |_| 0);
         self.progress_ms = self.streams.iter().map(|(_, stream)| due_ms(stream)).min();
@@ -598,7 +575,8 @@ impl Hub {
     /// The earliest time at which a tick may do something, unless another input comes first.
     pub fn next_tick_ms(&self) -> Option<u64> {
         let due_ms = [self.progress_ms, self.earlier_pages.expires_ms()];
-        (self.retry_at_tick.then_some(0)).or(due_ms.into_iter().flatten().min())
+        let is_due = self.retry_at_tick || self.needs_compacted;
+        is_due.then_some(0).or(due_ms.into_iter().flatten().min())
     }
 
     /// Feeds watchers that are behind, and hands everything to the streams.

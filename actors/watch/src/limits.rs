@@ -22,6 +22,8 @@ pub(crate) const RING_REVISIONS: usize = 16 * 1024;
 pub(crate) const ROUNDS_PER_TURN: usize = 8;
 /// One page of history in so many is chosen round-robin. That adds at most half to the cost of one shared pass.
 pub(crate) const ROUND_ROBIN_PAGES: u64 = 3;
+/// A stream whose queue does not drain to half in this time keeps no compacted history.
+pub const STALLED_MS: u64 = 20_000;
 
 /// A stream's queue. It is short, because queued responses are not merged, and a response costs a client as much as
 /// several events. The backlog of a slow client waits in the ring, and comes in one response per watch. The bytes are

@@ -93,6 +93,7 @@ pub fn start(
     });
     hub.limit_queued_events(budget.clients.queued_events);
     hub.share_pages(budget.clients.shared_pages);
+    hub.hold_history(links.demand.clone());
     let page = mailbox.port("watch_page", 1);
     mailbox.start(arbiter, Watch::new(hub, links, page, random));
 }

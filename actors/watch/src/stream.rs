@@ -25,6 +25,8 @@ pub struct Stream {
     pub old: VecDeque<u32>,
     /// Its sink was found full; the stream says when it has room.
     pub blocked: bool,
+    /// Since when compacted history waits for its client to read.
+    pub holding_since_ms: Option<u64>,
     /// It is in the hub's queue of streams with watchers to feed.
     pub ready: bool,
     /// The page at hand has not been offered to its old watchers.
@@ -52,6 +54,7 @@ impl Stream {
             recent: VecDeque::new(),
             old: VecDeque::new(),
             blocked: false,
+            holding_since_ms: None,
             ready: false,
             page_is_news: false,
             dirty: false,

@@ -12,7 +12,7 @@
 //!      +-------------------- credit of an answer ----------------+
 //! ```
 
-use crate::watch::{Content, Response};
+use crate::watch::{Content, Response, Unsent};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -80,6 +80,8 @@ pub struct Sink {
     staged_events: usize,
     room_responses: usize,
     room_bytes: usize,
+    /// Of the responses whose events are left in history. The queue bounds them.
+    unsent: Vec<Unsent>,
 }
 
 /// The end of the gRPC stream, which reads.
@@ -113,6 +115,7 @@ pub fn sink(limits: SinkLimits) -> (Sink, SinkReader, Credits) {
         staged_events: 0,
         room_responses: 0,
         room_bytes: 0,
+        unsent: Vec::new(),
     };
     let reader = SinkReader {
         shared,
@@ -193,7 +196,18 @@ impl Sink {
         self.room_bytes = self.room_bytes.saturating_sub(bytes);
         self.staged_bytes += bytes;
         self.staged_events += events;
+        if events == 0
+            && let Content::Events { events, .. } = &response.content
+        {
+            self.unsent.retain(|it| it.first_revision().is_some());
+            self.unsent.extend(events.unsent());
+        }
         self.staged.push(response);
+    }
+
+    /// The oldest revision that the reader has yet to read from history.
+    pub fn oldest_unread(&self) -> Option<i64> {
+        self.unsent.iter().filter_map(Unsent::first_revision).min()
     }
 
     /// Whether something is staged.
@@ -398,6 +412,35 @@ mod tests {
         assert!(sink.offer(events(60)).is_ok());
         assert!(sink.offer(events(60)).is_ok());
         assert!(sink.offer(events(60)).is_err());
+    }
+
+    #[test]
+    fn events_left_in_history_are_needed_until_they_are_sent() {
+        let (mut sink, mut reader, _) = sink(LIMITS);
+        for revisions in [5..=6, 7..=9] {
+            let unread = crate::watch::Unread {
+                revisions,
+                key: "k".into(),
+                range_end: Bytes::new(),
+                previous: false,
+                no_put: false,
+                no_delete: false,
+            };
+            let content = Content::Events {
+                events: Events::left_unread(unread, 1),
+                fragment: false,
+            };
+            sink.offer(Response {
+                content,
+                ..created()
+            })
+            .unwrap();
+        }
+        let _nobody = sink.flush();
+        for oldest in [Some(5), Some(7), None] {
+            let _sending = reader.try_next();
+            assert_eq!(sink.oldest_unread(), oldest);
+        }
     }
 
     #[test]

@@ -42,7 +42,7 @@ pub struct WatchDemand {
 }
 
 impl WatchDemand {
-    /// The history that synced watchers still have to read.
+    /// The history that watchers still have to read.
     pub fn holds(&self) -> &HistoryHolds {
         &self.holds
     }

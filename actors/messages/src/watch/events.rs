@@ -6,8 +6,8 @@
 use crate::cells::history_holds::HistoryHold;
 use bytes::Bytes;
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 
 /// Events up to this size pass even if the budget is spent, so stalled streams do not slow down the others.
 const SMALL_BYTES: usize = 16 << 10;
@@ -84,6 +84,17 @@ struct Shared {
     source: Source,
 }
 
+/// Tells whether events that were left in history have yet to be sent.
+#[derive(Debug)]
+pub(crate) struct Unsent(i64, Weak<Shared>);
+
+impl Unsent {
+    /// Their first revision. None once they are sent or dropped.
+    pub(crate) fn first_revision(&self) -> Option<i64> {
+        (self.1.strong_count() > 0).then_some(self.0)
+    }
+}
+
 /// Marshalled events: a slice of a vector that all watchers who get the same events share.
 #[derive(Clone)]
 pub struct Events {
@@ -131,6 +142,12 @@ impl Events {
             Source::Unread(unread) => Some(&unread.0),
             _ => None,
         }
+    }
+
+    /// Follows the events, if they are left in history.
+    pub(crate) fn unsent(&self) -> Option<Unsent> {
+        let first = *self.unread()?.revisions.start();
+        Some(Unsent(first, Arc::downgrade(&self.shared)))
     }
 
     /// These events without the first `count`.

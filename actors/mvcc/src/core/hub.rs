@@ -7,7 +7,7 @@ use super::Effect;
 use rusd_messages::cells::watch_demand::KeySpan;
 use rusd_messages::watch::{Committed, Lagged, RevisionEvents, WatchDemand};
 use rusd_proto::ids::Revision;
-use rusd_storage::Views;
+use rusd_storage::{ReadAt, Views};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -95,8 +95,27 @@ impl Hub {
         }
     }
 
-    /// Keeps the events that synced watchers have yet to read, and the revision before them for `prev_kv`.
-    pub(super) fn update_hold(&self) {
+    /// Keeps what a compaction at `revision` would remove, until the hub says what it needs. Readers must not have
+    /// seen the compaction yet.
+    pub(super) fn hold_compacted(&self, revision: i64) {
+        let before = self.views.peek().compacted_revision().0;
+        self.demand
+            .holds()
+            .open_compaction(before.max(1)..=revision);
+        self.update_hold();
+    }
+
+    /// Keeps nothing for slow watchers if the removal `is_urgent`, or the store is near its quota.
+    pub(super) fn before_removal(&self, is_urgent: bool) {
+        let holds = self.demand.holds();
+        if is_urgent || holds.is_near_quota(self.views.peek().sizes().used_bytes()) {
+            holds.end_compactions();
+        }
+        self.update_hold();
+    }
+
+    /// Keeps the events that watchers have yet to read, and the revision before them for `prev_kv`.
+    fn update_hold(&self) {
         let oldest = self.demand.holds().oldest();
         self.views
             .hold_for_watches(oldest.map(|it| Revision(it).previous()));

@@ -314,6 +314,7 @@ impl Core {
                     rejected: change.is_none(),
                 }),
                 Change::Compacted { revision, physical } => {
+                    self.hub.hold_compacted(revision.0);
                     outbox.compacted = Some(revision.0);
                     waits_for_removal = physical;
                     outbox.hash = self.machine.take_compaction_hash().or(outbox.hash.take());
@@ -398,7 +399,9 @@ impl Core {
 
     /// Removes up to `max_records` superseded records, or looks for as many.
     pub fn compact_step(&mut self, max_records: usize, effects: &mut Vec<Effect>) {
-        self.hub.update_hold();
+        let needs_space = self.machine.alarms().has(AlarmType::Nospace);
+        self.hub
+            .before_removal(needs_space || !self.physical_compactions.is_empty());
         let step = match self.compaction_awaits_bulk_delete() {
             true => Ok(Default::default()),
             false => self.machine.compact_step(max_records),

@@ -28,6 +28,7 @@ mod state_machine {
         restart_passes_over_what_was_applied
         stop_hands_over_what_is_left
         the_compactor_learns_the_revision_at_a_tick
+        w_07_a_compaction_keeps_history_for_slow_watchers
         w_18_a_bulk_delete_is_told_by_its_span
         w_18_a_hub_that_is_behind_reads_history
         what_a_large_delete_removed_is_read_later

@@ -3,6 +3,7 @@
 
 mod actor;
 mod backlog;
+mod holds;
 mod model;
 mod replays;
 mod scripts;

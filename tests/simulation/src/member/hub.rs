@@ -6,9 +6,10 @@ use crate::host::Host;
 use crate::network::Party;
 use rusd_messages::Port;
 use rusd_messages::reader::History;
-use rusd_messages::watch::HistoryPage;
+use rusd_messages::watch::{HistoryPage, WatchDemand};
 use rusd_mvcc::readers::history;
 use rusd_watch::Hub;
+use std::sync::Arc;
 
 pub struct WatchHub {
     hub: Hub,
@@ -19,9 +20,10 @@ pub struct WatchHub {
 }
 
 impl WatchHub {
-    pub fn start(host: &Host) -> Self {
+    pub fn start(host: &Host, demand: &Arc<WatchDemand>) -> Self {
         let mut hub = Hub::new(host.settings.hub.clone());
         hub.share_pages(4096);
+        hub.hold_history(Arc::clone(demand));
         Self {
             hub,
             continuing: false,

@@ -135,7 +135,7 @@ impl Process {
             writer: EngineWriter::start(disks, &machine, host),
             mvcc: Mvcc::start(machine, &live_leases, &demand, Arc::clone(&tokens)),
             auth: auth::Auth::start(tokens, host),
-            hub: WatchHub::start(host),
+            hub: WatchHub::start(host, &demand),
             lease: Lease::start(&live_leases, host),
             compactor: Compactor::start(host),
             snapshots: Snapshots::start(&status.raft),

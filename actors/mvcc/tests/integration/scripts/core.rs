@@ -10,6 +10,8 @@
 //! * `wrote`: the engine has the oldest batch it was given. `hashed`: the hash asked for last is done.
 //! * `hub streams=N [previous=N]`: what the hub says it wants. `full PORT...`: queues that refuse from now on: `hub`,
 //!   `lag`, `compactor`.
+//! * `needs COMPACTED [OLDEST]`: the hub narrows the hold after a compaction. `quota BYTES`. `held`: the oldest
+//!   revision that clients and that watches can read.
 //! * `restart`: another core over what the engine has. `bulk KEYS`: the same, silently, with bulk deletes of so many
 //!   keys. `span REVISION`: the bounds of its keys that the hub can look up.
 
@@ -195,6 +197,23 @@ impl Runner {
         }
     }
 
+    fn holds(&self, command: &Command, output: &mut String) {
+        let (holds, views) = (self.demand.holds(), self.core.machine().views());
+        let mut numbers = command
+            .args
+            .iter()
+            .map(|it| named(it).0.parse::<i64>().unwrap());
+        match command.name.as_str() {
+            "needs" => holds.narrow(numbers.next().unwrap(), numbers.next()),
+            "quota" => holds.set_quota(numbers.next().map(i64::cast_unsigned)),
+            _ => {
+                let [reads, watches] =
+                    [views.load(), views.load_for_watches()].map(|it| it.compacted_revision());
+                writeln!(output, "reads from {reads}, watches from {watches}").unwrap();
+            }
+        }
+    }
+
     /// With whether handlers find it.
     fn shown_lease(&self, change: LeaseChange) -> String {
         let (word, id) = match change {
@@ -271,6 +290,7 @@ impl goldenscript::Runner for Runner {
                 );
             }
             "span" => writeln!(output, "{:?}", self.demand.span(number(0) as i64))?,
+            "needs" | "quota" | "held" => self.holds(command, &mut output),
             "hashed" => {
                 self.hash.take().expect("a hash was asked for").run()?;
             }
