@@ -343,6 +343,59 @@ async fn w_07_a_slow_watcher_outlasts_a_compaction_and_does_not_delay_a_physical
     }
 }
 
+#[tokio::test]
+async fn p5_a_list_whose_client_stalls_holds_up_no_compaction_and_comes_whole() {
+    use prost::Message;
+    use rusd_proto::etcdserverpb::{RangeRequest, RangeResponse};
+    use rusd_proto::mvccpb::KeyValue;
+    const KEYS: u8 = 100;
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path(), &Options::default());
+    let mut client = server.client().await;
+    for n in 0..KEYS {
+        client.put([b'k', n], vec![n; 100_000], None).await.unwrap();
+    }
+    let request = RangeRequest {
+        key: "k".into(),
+        range_end: "l".into(),
+        limit: i64::from(KEYS - 1),
+        ..RangeRequest::default()
+    };
+    let (response, mut body) = call(&mut connect(&server).await, "/etcdserverpb.KV/Range");
+    body.send_data(message(&request.encode_to_vec()), true)
+        .unwrap();
+    let mut body = response.await.unwrap().into_body();
+
+    let options = DeleteOptions::new().with_prefix();
+    let deleted = client.delete("k", Some(options)).await.unwrap();
+    let revision = deleted.header().unwrap().revision();
+    let physical = CompactionOptions::new().with_physical();
+    client.compact(revision, Some(physical)).await.unwrap();
+
+    let mut sent = Vec::new();
+    while let Some(data) = body.data().await {
+        let data = data.unwrap();
+        body.flow_control().release_capacity(data.len()).unwrap();
+        sent.extend(data);
+    }
+    assert_eq!(body.trailers().await.unwrap().unwrap()["grpc-status"], "0");
+    assert!(sent == message(&sent[5..]));
+    let list = RangeResponse::decode(&sent[5..]).unwrap();
+    let shown = (
+        list.header.unwrap().revision,
+        list.count,
+        list.more,
+        list.kvs.len(),
+    );
+    assert_eq!(
+        shown,
+        (revision - 1, KEYS.into(), true, usize::from(KEYS - 1))
+    );
+    for (n, kv) in (0..).zip(list.kvs) {
+        assert!(KeyValue::decode(kv).unwrap().value == vec![n; 100_000]);
+    }
+}
+
 async fn next_events(stream: &mut etcd_client::WatchStream) -> Vec<etcd_client::Event> {
     loop {
         let response = tokio::time::timeout(PATIENCE, stream.message()).await;

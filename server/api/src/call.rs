@@ -18,11 +18,23 @@ use std::pin::{Pin, pin};
 use std::task::{Context as TaskContext, Poll, ready};
 use std::time::{Duration, Instant};
 
+/// A response whose size is known.
+pub(crate) trait Encoded {
+    /// Its size on the wire.
+    fn encoded_bytes(&self) -> usize;
+}
+
+impl<M: Message> Encoded for M {
+    fn encoded_bytes(&self) -> usize {
+        self.encoded_len()
+    }
+}
+
 impl Api {
     /// Answers a call with one request and one response. `asked` is what the log shows of it if it is slow.
     ///
     /// A frequent call pins `answer` first. Passed by value, it is held twice in a future that is copied for each call.
-    pub(super) async fn unary<T: Message + 'static>(
+    pub(super) async fn unary<T: Encoded + 'static>(
         &self,
         rpc: Rpc,
         caller: &Caller,

@@ -96,10 +96,15 @@ mod tests {
     const KEYS: u64 = 20_000;
 
     fn filled() -> World {
+        filled_with(KEYS, 0)
+    }
+
+    fn filled_with(keys: u64, value_bytes: usize) -> World {
         let mut world = World::new();
-        for n in 1..=KEYS {
+        for n in 1..=keys {
             let put = pb::PutRequest {
                 key: format!("key {n:06}").into(),
+                value: vec![n as u8; value_bytes].into(),
                 ..pb::PutRequest::default()
             };
             let request = InternalRaftRequest {
@@ -192,6 +197,56 @@ mod tests {
         let chunk = async { stream.next().await.unwrap() };
         let (slices, answer) = self::slices(&world, chunk).await;
         assert!(slices == 1 && answer.is_ok());
+    }
+
+    /// Does the reads that other tasks ask for, until they wait for something else. Returns how many there were.
+    async fn read_ahead(world: &World) -> usize {
+        for count in 0.. {
+            for _ in 0..4 {
+                tokio::task::yield_now().await;
+            }
+            match world.read.next() {
+                Some(mut read) => assert!(read.go_on(1).is_none()),
+                None => return count,
+            }
+        }
+        unreachable!()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn p6_a_list_is_read_just_ahead_of_its_client_until_that_stalls() {
+        let (world, caller) = (filled_with(10, 200_000), caller());
+        let memory =
+            rusd_net::listen::memory::Memory::new(&rusd_messages::MemoryBudget::AMPLE.clients);
+        let share = std::sync::Arc::new(memory).share();
+        let list = || world.api.list(&caller, everything(), (share.clone(), None));
+        let mut parts = slices(&world, list()).await.1.unwrap();
+        assert_eq!(read_ahead(&world).await, 2);
+        let mut sent = parts.next().await.unwrap().unwrap().message.encode_to_vec();
+        assert_eq!(read_ahead(&world).await, 1);
+        tokio::time::advance(std::time::Duration::from_secs(2)).await;
+        assert_eq!(read_ahead(&world).await, 7);
+        while let Some(part) = parts.next().await {
+            sent.extend(part.unwrap().message.encode_to_vec());
+        }
+        let (_, whole) = slices(&world, world.api.range(&caller, everything())).await;
+        assert!(sent == whole.unwrap().encode_to_vec());
+
+        let parts = slices(&world, list()).await.1.unwrap();
+        assert_eq!(read_ahead(&world).await, 2);
+        drop(parts);
+        assert_eq!(read_ahead(&world).await, 0);
+    }
+
+    #[tokio::test]
+    async fn a_range_stream_reads_one_chunk_ahead() {
+        let (world, caller) = (filled_with(100, 0), caller());
+        let mut stream = world.api.range_stream(&caller, everything()).await.unwrap();
+        let first = slices(&world, async { stream.next().await.unwrap() }).await;
+        assert!(first.1.is_ok());
+        assert_eq!(read_ahead(&world).await, 1);
+        let (slices, second) = slices(&world, async { stream.next().await.unwrap() }).await;
+        assert!(slices == 0 && second.is_ok());
     }
 
     #[tokio::test]

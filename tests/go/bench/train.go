@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"math"
 	"math/rand/v2"
 	"os"
 	"slices"
@@ -14,8 +15,10 @@ import (
 	"sync"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
 	"rusd/tests/harness"
 )
@@ -182,15 +185,34 @@ func (c *trainer) resource(prefix string, clients, rounds int) {
 	c.ok(c.Revoke(c.ctx, lease.ID))
 	c.ok(c.Put(c.ctx, prefix, "end"))
 	watchers.Wait()
-	// This one reads the history.
+	c.list(prefix)
+	// These read the history, from different revisions.
+	watchers.Go(func() { c.follow(prefix, clientv3.WithRev(int64(1+rounds))) })
 	c.follow(prefix, clientv3.WithPrevKV())
+	watchers.Wait()
+}
+
+// list reads a prefix whole, in a page, and as a stream. The pods are enough to be sent while they are read.
+func (c *trainer) list(prefix string) {
+	all := &pb.RangeRequest{Key: []byte(prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(prefix))}
+	for range 4 {
+		c.ok(c.Get(c.ctx, prefix, clientv3.WithPrefix()))
+		c.ok(c.Get(c.ctx, prefix, clientv3.WithPrefix(), clientv3.WithLimit(500)))
+		chunks, err := pb.NewKVClient(c.ActiveConnection()).RangeStream(c.ctx, all, grpc.MaxCallRecvMsgSize(math.MaxInt32))
+		for err == nil {
+			_, err = chunks.Recv()
+		}
+		if err != io.EOF {
+			c.fail(err)
+		}
+	}
 }
 
 // follow watches until the prefix itself is written as a key.
 func (c *trainer) follow(prefix string, options ...clientv3.OpOption) {
 	ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(c.ctx))
 	defer cancel()
-	for response := range c.Watch(ctx, prefix, append(options, clientv3.WithPrefix(), clientv3.WithRev(1))...) {
+	for response := range c.Watch(ctx, prefix, append([]clientv3.OpOption{clientv3.WithPrefix(), clientv3.WithRev(1)}, options...)...) {
 		isEnd := func(event *clientv3.Event) bool { return string(event.Kv.Key) == prefix }
 		if !c.ok(nil, response.Err()) || slices.ContainsFunc(response.Events, isEnd) {
 			return

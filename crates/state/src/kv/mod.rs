@@ -5,6 +5,7 @@
 //!
 //! What only reads can be done in slices: `page`, `selection` and `count` are the parts of a range, each of which stops
 //! when its budget is spent and goes on from there. `unread` is what the reply to a write is still to be given.
+//! `listing` is a range whose size is known before its records are read.
 
 pub mod compare;
 pub mod cost;
@@ -12,6 +13,7 @@ mod count;
 pub mod delete;
 pub mod events;
 pub mod footprint;
+pub mod listing;
 mod page;
 pub mod prefetch;
 pub mod put;

@@ -30,6 +30,11 @@ impl ReplySize {
         Ok(())
     }
 
+    /// The size of the records alone.
+    pub fn record_bytes(&self) -> u64 {
+        self.bytes
+    }
+
     /// The memory that the records take.
     pub fn held_bytes(&self) -> u64 {
         self.bytes + self.records * RECORD_OVERHEAD_BYTES

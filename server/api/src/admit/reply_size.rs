@@ -23,13 +23,14 @@ impl Api {
         reply_bytes(Footprint::of_range(&**self.context.views.peek(), request))
     }
 
-    /// About how large a message of a RangeStream will be.
+    /// About how much a RangeStream will hold: one message, and the next one while memory is ample.
     pub fn chunk_bytes(&self, request: &pb::RangeRequest) -> usize {
         if !range::is_plain(request) {
             // It is read as a whole, and cut then.
             return self.range_bytes(request);
         }
-        let bytes_max = 2 * self.context.limits.max_request_bytes;
+        let chunks = 1 + usize::from(MemoryUse::now().is_ample());
+        let bytes_max = chunks * 2 * self.context.limits.max_request_bytes;
         self.range_bytes(request).min(bytes_max)
     }
 

@@ -2,6 +2,7 @@
 
 use crate::observe::slow::Asked;
 use crate::observe::traces::{self, Span};
+use crate::services::list::List;
 use crate::{Caller, Context, Rpc, Service};
 use rusd_process::audit::{self, Entry, Outcome};
 use rusd_proto::etcdserverpb as pb;
@@ -99,6 +100,7 @@ fn success(response: &dyn Any) -> Outcome<'static> {
     }
     let header =
         header_of!(RangeResponse PutResponse DeleteRangeResponse TxnResponse LeaseRevokeResponse);
+    let header = header.or_else(|| response.downcast_ref::<List>()?.listing.fields.header);
     let txn = response.downcast_ref::<pb::TxnResponse>();
     Outcome {
         revision: header.map(|header| header.revision),

@@ -1,8 +1,10 @@
 //! A unary call under way, and the log lines of what took too long (G-12): what was asked, by whom, and how much it
 //! came to; never the values.
 
+use crate::call::Encoded;
 use crate::observe::metrics::{self, RpcCounters};
 use crate::rpcs::Rpc;
+use crate::services::list::List;
 use crate::{Api, Caller};
 use prost::Message;
 use rusd_messages::operations;
@@ -149,19 +151,19 @@ pub(crate) struct Call<'a, A: Asked> {
 
 impl<A: Asked> Call<'_, A> {
     /// The call was answered.
-    pub(crate) fn end<T: Message + 'static>(&mut self, answer: &Result<T, EtcdError>) {
+    pub(crate) fn end<T: Encoded + 'static>(&mut self, answer: &Result<T, EtcdError>) {
         self.ended = true;
         self.count(metrics::code(answer));
         let took = self.count_usage(answer.as_ref().map(Some));
         match answer {
             _ if !self.is_told(took) => {}
-            Ok(response) => self.tell(took, count(response), response.encoded_len(), None),
+            Ok(response) => self.tell(took, count(response), response.encoded_bytes(), None),
             Err(error) => self.tell(took, 0, 0, Some(&error.to_string())),
         }
     }
 
     /// Returns how long the call took.
-    fn count_usage(&self, answer: Result<Option<&impl Message>, &EtcdError>) -> Duration {
+    fn count_usage(&self, answer: Result<Option<&impl Encoded>, &EtcdError>) -> Duration {
         let now = Instant::now();
         let (took, bytes_in) = (now - self.started, || self.asked.size_bytes());
         self.api
@@ -223,6 +225,8 @@ fn count<T: 'static>(response: &T) -> i64 {
     let response: &dyn Any = response;
     if let Some(range) = response.downcast_ref::<pb::RangeResponse>() {
         range.count
+    } else if let Some(list) = response.downcast_ref::<List>() {
+        list.listing.fields.count
     } else if let Some(deleted) = response.downcast_ref::<pb::DeleteRangeResponse>() {
         deleted.deleted
     } else {
@@ -241,19 +245,48 @@ pub(crate) struct SlowRange<'a> {
 
 impl<'a> SlowRange<'a> {
     pub(crate) fn start(slow_after: &'a Duration, request: &'a pb::RangeRequest) -> Self {
+        Self::since(Instant::now(), slow_after, request)
+    }
+
+    pub(crate) fn since(
+        started: Instant,
+        slow_after: &'a Duration,
+        request: &'a pb::RangeRequest,
+    ) -> Self {
         Self {
             request: Some(request),
             slow_after,
-            started: Instant::now(),
+            started,
         }
     }
 
+    /// Logs nothing, because another value times the rest of the range.
+    pub(crate) fn hand_over(&mut self) {
+        self.request = None;
+    }
+
+    /// Waits for the client. That time does not count, also if the client gives up meanwhile.
+    pub(crate) async fn except<T>(&mut self, wait: impl Future<Output = T>) -> T {
+        let (request, since) = (self.request.take(), Instant::now());
+        let result = wait.await;
+        self.request = request;
+        self.started += since.elapsed();
+        result
+    }
+
     pub(crate) fn end(&mut self, answer: Result<&pb::RangeResponse, &impl Display>) {
+        self.end_with(|| answer.map(|response| (response.kvs.len(), response.encoded_len())));
+    }
+
+    /// `answer` gives the number of records and the size of the response.
+    pub(crate) fn end_with<'e, E: Display + 'e>(
+        &mut self,
+        answer: impl FnOnce() -> Result<(usize, usize), &'e E>,
+    ) {
         if let Some(request) = self.request.take()
             && let Some(took) = over(*self.slow_after, self.started)
         {
-            let response = answer.map(|response| {
-                let (count, size_bytes) = (response.kvs.len(), response.encoded_len());
+            let response = answer().map(|(count, size_bytes)| {
                 format!("range_response_count:{count} size:{size_bytes}")
             });
             warn_read(

@@ -1,12 +1,12 @@
 //! The KV service.
 
 use crate::admit::policy::Enforcer;
-use crate::auth::Authorizer;
+use crate::auth::{Authorizer, Principal};
 use crate::cold_reads;
 use crate::consensus::Consensus;
 use crate::context::Versions;
 use crate::observe::slow::{self, Described};
-use crate::observe::usage::Usage;
+use crate::observe::usage::{CountedRange, Usage};
 use crate::reading::{Readers, Step};
 use crate::services::keys_only;
 use crate::services::range_stream::Chunks;
@@ -59,16 +59,9 @@ impl Api {
         self.streaming_for(Rpc::RangeStream, caller, request.clone(), async {
             validate::range_stream(&request)?;
             let kv = Kv::of(&self.context);
-            if !request.serializable {
-                kv.consensus().linearize().await?;
-            }
-            let who = kv
-                .auth()
-                .authorize(caller, |may| may_read(may, &request))
+            let (who, _) = kv
+                .admit(caller, &request, &self.policies, &self.usage)
                 .await?;
-            drop(self.usage.range(&request.key));
-            self.policies
-                .limit(kv.consensus(), (caller, &who), Request::Range(&request))?;
             if range::is_plain(&request) {
                 return Ok(Chunks::paged(context, caller, who, request));
             }
@@ -172,7 +165,27 @@ handles! {
 }
 
 impl Kv<'_> {
-    /// Reads a validated range, once the view is as new as it asks.
+    /// Waits until the view is as new as a validated range asks, and checks its permission and its rate limit.
+    pub(super) async fn admit<'r>(
+        self,
+        caller: &Caller,
+        request: &'r pb::RangeRequest,
+        policies: &Enforcer,
+        usage: &'r Usage,
+    ) -> Result<(Principal, CountedRange<'r>), EtcdError> {
+        if !request.serializable {
+            self.consensus().linearize().await?;
+        }
+        let who = self
+            .auth()
+            .authorize(caller, |may| may_read(may, request))
+            .await?;
+        let counted = usage.range(&request.key);
+        policies.limit(self.consensus(), (caller, &who), Request::Range(request))?;
+        Ok((who, counted))
+    }
+
+    /// Admits and reads a validated range. It repeats [`admit`](Self::admit), which spares each get a nested future.
     async fn read_up_to_date(
         self,
         caller: &Caller,

@@ -8,6 +8,7 @@ pub mod insight;
 mod keys_only;
 pub mod kv;
 pub mod lease;
+pub(crate) mod list;
 pub mod maintenance;
 pub(super) mod membership;
 pub mod range_stream;

@@ -1,4 +1,4 @@
-//! RangeStream: a range in chunks, at one revision, holding a page and not the range (KV-S01 to KV-S09).
+//! RangeStream: a range in chunks, at one revision, holding two pages at most (KV-S01 to KV-S09).
 //!
 //! One kind of request cannot be answered page by page: a target without an order asks for what Range gives, which is
 //! sorted. It is read as Range reads it, and cut.
@@ -7,12 +7,14 @@ use crate::auth::{Authorizer, Principal};
 use crate::reading::{Readers, Step};
 use crate::{Caller, Context};
 use bytes::Bytes;
+use rusd_process::MemoryUse;
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_state::kv::stream::Pager;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll, ready};
+use tokio::sync::oneshot;
 
 /// A chunk that is being read, and where to go on from.
 type Reading = Pin<Box<dyn Future<Output = Result<(pb::RangeResponse, Pager), EtcdError>> + Send>>;
@@ -99,6 +101,24 @@ impl Chunks {
         })
     }
 
+    /// While memory is ample, the next chunk is read during the send. That takes a task: a stream whose client has
+    /// stalled is not polled, and would keep its place among the reads.
+    fn after_chunk(&self, pager: Pager) -> Source {
+        if !MemoryUse::now().is_ample() {
+            return Source::Pager(pager);
+        }
+        let (reading, (mut sender, read)) = (self.read(pager), oneshot::channel());
+        tokio::spawn(async move {
+            tokio::select! {
+                read = reading => drop(sender.send(read)),
+                () = sender.closed() => {}
+            }
+        });
+        Source::Reading(Box::pin(async {
+            read.await.unwrap_or(Err(EtcdError::Stopped))
+        }))
+    }
+
     fn poll(
         &mut self,
         task: &mut TaskContext<'_>,
@@ -113,7 +133,7 @@ impl Chunks {
                     };
                     return Poll::Ready(Some(read.map(|(response, pager)| {
                         if !pager.is_finished() {
-                            self.source = Source::Pager(pager);
+                            self.source = self.after_chunk(pager);
                         }
                         response
                     })));

@@ -29,10 +29,11 @@ use tonic::{Response, Status};
 
 /// Replies with more than this are sent in pieces: what fits the buffer of a connection a few times.
 pub(super) const LARGE_BYTES: usize = 64 * 1024;
-/// What is encoded at a time: enough for a few frames, too little for anybody to wait for.
+/// What is encoded at a time of events that streams share: enough for a few frames, too little for anybody to wait for.
 pub(super) const PIECE_BYTES: usize = 32 * 1024;
-/// The same for a unary reply. It is three full frames, which the connection writes with one system call.
-const UNARY_PIECE_BYTES: usize = 48 * 1024;
+/// The same for a message with memory of its own. It is three full frames, which the connection writes with one system
+/// call.
+pub(super) const OWN_PIECE_BYTES: usize = 48 * 1024;
 /// The most that a field's key and length take.
 const FIELD_HEAD_BYTES: usize = 15;
 
@@ -205,7 +206,7 @@ impl Pieces {
         rusd_proto::codec::count_sent(length as usize);
         Self {
             piece,
-            piece_bytes: UNARY_PIECE_BYTES,
+            piece_bytes: OWN_PIECE_BYTES,
             rest: Bytes::new(),
             parts,
             trailers: true,
@@ -213,12 +214,12 @@ impl Pieces {
     }
 
     /// The encoding of `message`, after what `start` has.
-    pub(super) fn after(start: BytesMut, message: impl Records) -> Self {
+    pub(super) fn after(start: BytesMut, message: impl Records, piece_bytes: usize) -> Self {
         let mut parts = Parts::default();
         message.take_apart(&mut parts);
         Self {
             piece: start,
-            piece_bytes: PIECE_BYTES,
+            piece_bytes,
             rest: Bytes::new(),
             parts: parts.0,
             trailers: false,
@@ -414,8 +415,8 @@ mod tests {
             assert_eq!(pieces[3].as_ptr(), reply.kvs[5].as_ptr());
             assert!(pieces.remove(4).try_into_mut().unwrap().capacity() < 100);
             for piece in pieces.drain(..2) {
-                assert!(piece.len() > UNARY_PIECE_BYTES - FIELD_HEAD_BYTES);
-                assert_eq!(piece.try_into_mut().unwrap().capacity(), UNARY_PIECE_BYTES);
+                assert!(piece.len() > OWN_PIECE_BYTES - FIELD_HEAD_BYTES);
+                assert_eq!(piece.try_into_mut().unwrap().capacity(), OWN_PIECE_BYTES);
             }
         }
     }

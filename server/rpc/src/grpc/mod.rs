@@ -157,7 +157,8 @@ impl Connection {
             let response = go_compat::as_grpc_go_says(response);
             let response = match is_stream {
                 true => streams::attach(response),
-                false => large_reply::in_pieces(response),
+                false if response.extensions().is_empty() => response,
+                false => streams::attach(large_reply::in_pieces(response)),
             };
             Sending::response(response, call, is_stream)
         }

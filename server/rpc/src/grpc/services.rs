@@ -103,6 +103,26 @@ impl Services {
         Ok(holding(large_reply::response(reply)?, reserved))
     }
 
+    /// Answers a Range whose records are read while it is sent.
+    async fn list(
+        &self,
+        request: RangeRequest,
+        reply_bytes: usize,
+    ) -> Result<Response<RangeResponse>, Status> {
+        let reserved = self.reserve(reply_bytes).await?;
+        let parts = self.api.list(
+            &self.caller,
+            request,
+            (self.share.clone(), reserved.clone()),
+        );
+        let parts = self.share.working(parts).await.map_err(status)?;
+        let response = streams::response(self.share.clone(), parts);
+        Ok(holding(
+            response.map(|_| RangeResponse::default()),
+            reserved,
+        ))
+    }
+
     /// The response of a call that streams whole messages.
     pub(super) fn sent<M: Records + Unpin + 'static>(
         &self,
@@ -182,7 +202,11 @@ service! {
             if !request.range_end.is_empty() {
                 own_task().await;
             }
-            services.large(services.api.range_bytes(&request), pin!(services.api.range(caller, request))).await
+            let reply_bytes = services.api.range_bytes(&request);
+            if Api::is_list(&request, reply_bytes) {
+                return Box::pin(services.list(request, reply_bytes)).await;
+            }
+            services.large(reply_bytes, pin!(services.api.range(caller, request))).await
         }
 
         fn txn(services, request: TxnRequest) -> TxnResponse {

@@ -3,7 +3,7 @@
 //! tonic needs each message whole, and its buffer keeps the size of the largest one for as long as the stream is open.
 //! This body keeps no buffer. It encodes a large message piece by piece, once it has memory of the connection.
 
-use super::large_reply::{LARGE_BYTES, PIECE_BYTES, Pieces, Records};
+use super::large_reply::{LARGE_BYTES, OWN_PIECE_BYTES, PIECE_BYTES, Pieces, Records};
 use super::status::status;
 use bytes::{BufMut, Bytes, BytesMut};
 use flate2::{Compression, write::GzEncoder};
@@ -112,6 +112,7 @@ enum State<M> {
 struct Large {
     piece: Bytes,
     later: Option<Pieces>,
+    piece_bytes: usize,
     /// Frames are copies, so that a stalled connection keeps no shared event alive.
     is_shared: bool,
     reserved: Option<Reserved>,
@@ -122,7 +123,7 @@ impl Large {
         if self.piece.is_empty() {
             self.piece = self.later.as_mut()?.next_piece()?;
         }
-        let mut frame = self.piece.split_to(self.piece.len().min(PIECE_BYTES));
+        let mut frame = self.piece.split_to(self.piece.len().min(self.piece_bytes));
         if self.is_shared && self.later.is_some() {
             frame = Bytes::copy_from_slice(&frame);
         }
@@ -198,6 +199,11 @@ impl<S: Stream<Item = Result<Part<M>, EtcdError>> + Unpin, M: Records> Encoding<
     fn begin_large(&mut self, part: Part<M>, reserved: Option<Reserved>) -> Result<Large, Status> {
         let (bytes, mut start) = (part.message.encoded_len(), BytesMut::new());
         let is_shared = matches!(part.memory, PartMemory::Shared);
+        let piece_bytes = if is_shared {
+            PIECE_BYTES
+        } else {
+            OWN_PIECE_BYTES
+        };
         let (piece, later) = if self.is_whole(&part) && bytes <= LARGE_BYTES {
             self.encode(&part.message, bytes, &mut start)?;
             (start.freeze(), None)
@@ -205,11 +211,15 @@ impl<S: Stream<Item = Result<Part<M>, EtcdError>> + Unpin, M: Records> Encoding<
             if !std::mem::replace(&mut self.is_inside_message, part.rest_bytes > 0) {
                 put_prefix(&mut start, false, bytes as u64 + part.rest_bytes)?;
             }
-            (Bytes::new(), Some(Pieces::after(start, part.message)))
+            (
+                Bytes::new(),
+                Some(Pieces::after(start, part.message, piece_bytes)),
+            )
         };
         Ok(Large {
             piece,
             later,
+            piece_bytes,
             is_shared,
             reserved,
         })

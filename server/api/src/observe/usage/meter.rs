@@ -5,6 +5,7 @@ use super::accounts::{ClientName, Clients, Connections, RowKey, Traffic, mix};
 use super::sample::{self, Sample};
 use super::watchers::Watchers;
 use super::window::{self, Epoch};
+use crate::call::Encoded;
 use crate::{Api, Caller, Client, ConnectionId, Peer};
 use prost::Message;
 use rusd_proto::{Code, EtcdError};
@@ -162,7 +163,7 @@ impl Api {
         caller: &Caller,
         (ended, took): (Instant, Duration),
         bytes_in: impl FnOnce() -> usize,
-        answer: Result<Option<&impl Message>, &EtcdError>,
+        answer: Result<Option<&impl Encoded>, &EtcdError>,
     ) {
         let Some(epoch) = self.usage.meter.epoch(ended) else {
             return;
@@ -170,7 +171,7 @@ impl Api {
         let traffic = Traffic {
             requests: 1,
             bytes_in: bytes_in() as u64,
-            bytes_out: answer.ok().flatten().map_or(0, Message::encoded_len) as u64,
+            bytes_out: answer.ok().flatten().map_or(0, Encoded::encoded_bytes) as u64,
             micros: took.as_micros() as u64,
             rejections: answer.is_err_and(is_rejection).into(),
         };

@@ -20,6 +20,7 @@ mod watchers;
 mod window;
 
 pub(crate) use meter::StreamMeter;
+pub(crate) use operations::CountedRange;
 pub(crate) use watchers::{Creating, StreamWatches};
 
 use crate::own::invalid;

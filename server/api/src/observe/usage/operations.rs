@@ -53,6 +53,12 @@ impl CountedRange<'_> {
         self.bytes = record_bytes(response);
         drop(self);
     }
+
+    /// For a response whose records are not read yet.
+    pub(crate) fn answered_bytes(mut self, record_bytes: usize) {
+        self.bytes = record_bytes;
+        drop(self);
+    }
 }
 
 impl Drop for CountedRange<'_> {
