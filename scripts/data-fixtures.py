@@ -9,6 +9,8 @@ history, leases, and users and roles if the binary supports them. In a killed on
 
 With LARGE=1, the history has 34 MiB more. The directory then has a stored key index and a checkpoint in parts.
 
+With PREWRITTEN=1, the newest segment of the log is prewritten. TMPDIR must be on ext4 or XFS.
+
 With QUOTA=1, the prefix a/ has a quota with a bound on history. That needs rusdctl beside RUSD.
 
 With RUSD_AUTO_MEMBERSHIP=true, the directory has a history ID and the intended members.
@@ -208,6 +210,10 @@ def make(binary: str, engine: str, ending: str, archive: Path) -> None:
             replace_etcd(member, etcd, directory)
         if os.environ.get("ADMITTED"):
             get_admitted(member, directory)
+        if os.environ.get("PREWRITTEN"):
+            with member.running("--raft-log-compression=none"):
+                for _ in range(12):
+                    member.ctl("del", "x" * 100_000)
         with member.running("--checkpoint-interval=1s"):
             write_keys(member, "a")
             member.ctl("compaction", 5, "--physical")

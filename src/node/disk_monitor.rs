@@ -390,6 +390,8 @@ impl Monitor {
         self.verdicts
             .set_purge_bytes_max(plan.map(|it| it.verdict.purge_bytes_max));
         self.verdicts
+            .set_has_room_for_spare(plan.is_some_and(|it| it.verdict.has_room_for_spare));
+        self.verdicts
             .set_appends_paused(plan.is_some_and(|it| it.pauses_appends));
         self.verdicts
             .set_short_of_space(plan.is_some_and(|it| it.lacks_room));

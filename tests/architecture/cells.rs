@@ -15,7 +15,8 @@ const CELLS: &[(&str, &str, &str)] = &[
      "term leader committed applied reads_are_local is_learner unpersisted_bytes fork handover busy_ms elected \
       leader_lost synced ticked writing applying lease_expiry vetted overrun outpaced successors"),
     ("actors/messages/src/cells/disk_status.rs", "DiskStatus",
-     "short_of_space appends_paused lacks_files space retained_bytes_max unpersisted_bytes_max purge_bytes_max"),
+     "short_of_space appends_paused lacks_files space retained_bytes_max unpersisted_bytes_max purge_bytes_max \
+      has_room_for_spare"),
 ];
 
 /// Each cell, and the only file that makes its `Writer`.

@@ -26,7 +26,7 @@ const LARGER: &[(&str, Size, &str)] = &[
     ("actors/mvcc/src/engine/", [1_500, 123], "writes, copies and verifies the engine's files, and handles each error"),
     ("actors/mvcc/src/readers/", [530, 22], "three pools of threads"),
     ("actors/raft/src/", [560, 24], "has the most kinds of input, and batches them"),
-    ("actors/raft/src/log/", [2_870, 160], "writes, verifies and repairs the log's files, and handles each error"),
+    ("actors/raft/src/log/", [3_000, 180], "prewrites, writes, verifies and repairs files, and handles each error"),
 ];
 
 fn measure(tokens: TokenStream, lines: &mut BTreeSet<usize>) -> usize {

@@ -245,6 +245,24 @@ async fn directories_with_a_witness_open_whole() {
     open_all("witness-1", &["store"]).await;
 }
 
+/// The first build with prewritten segments. Their recorded length shows that a truncated copy is damaged.
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_with_a_prewritten_segment_keep_its_length() {
+    open_all("prewritten-1", &["store"]).await;
+    let directory = extracted(&PathBuf::from_iter([
+        RELEASES,
+        "prewritten-1",
+        "data-store-killed.tar.gz",
+    ]));
+    let wal = directory.path().join("data/member/wal");
+    let segment = wal.join("0000000000000002.raftlog");
+    let whole = std::fs::read(&segment).unwrap();
+    let end = whole.iter().rposition(|it| *it != 0).unwrap();
+    std::fs::write(segment, &whole[..end]).unwrap();
+    let error = Log::open_read_only(&wal).unwrap_err().to_string();
+    assert!(error.contains("was synced with 1048576 bytes"), "{error}");
+}
+
 /// The first build with a private key in the log, and a pin in the member's record.
 #[tokio::test(flavor = "multi_thread")]
 async fn directories_with_a_peer_key_keep_it() {

@@ -41,6 +41,8 @@ metrics! {
     PROPOSALS_PENDING: IntGauge = gauge("etcd_server_proposals_pending", "Proposals that wait to be committed.");
     LOG_BEGINS_AFTER: IntGauge = gauge("rusd_raft_log_begins_after_index",
         "The last entry that the log does not have any more; a member that lacks it gets a checkpoint.");
+    LOG_PREWRITTEN: IntGauge = gauge("rusd_raft_log_prewritten",
+        "1 while the log's active segment is prewritten, so that its syncs commit no file system metadata.");
     PEER_MESSAGES_SENT: IntCounter = counter("rusd_raft_peer_messages_sent_total",
         "Raft messages for other members, whether or not they arrive.");
     PEER_MESSAGES_REFUSED: IntCounterVec = counters("rusd_raft_peer_messages_refused_total",

@@ -1,6 +1,7 @@
 //! Tells by its whole name who has made a file. A suffix proves nothing: operators keep files beside a member's.
 
 use super::small_files::{Kind, Place};
+use rusd_raft::log::SPARE_FILE;
 use rusd_storage::engine::EngineKind;
 
 /// The suffix of a file that a revert has written for etcd, and that is not in use yet.
@@ -79,6 +80,7 @@ pub(super) fn own(place: Place, name: &str) -> Option<Own> {
         _ if staged.is_some_and(|it| is_small(it) || is_etcds(place, it)) => Own::File,
         (Place::Log, _) if is_segment(name.strip_suffix(REVERTED).unwrap_or(name)) => Own::File,
         (Place::Log, _) if torn.is_some_and(|it| it.len() == 8 && is_number(it, 10)) => Own::File,
+        (Place::Log, SPARE_FILE) => Own::File,
         (Place::Member, "snap") => Own::Shared(Place::Snap),
         (Place::Member, "wal") => Own::Shared(Place::Log),
         (Place::Snap, "db" | "db.reverted") => Own::Shared(Place::Store),

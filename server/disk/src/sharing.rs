@@ -65,7 +65,10 @@ fn is_of_log(name: &CStr) -> bool {
     let parts = [".raftlog", ".rewrite", ".wal"];
     parts.iter().any(|part| name.contains(part))
         || name.starts_with("etcd-kept-")
-        || matches!(&*name, "LOCK" | super::witness::NAME | "adopting")
+        || matches!(
+            &*name,
+            "LOCK" | super::witness::NAME | rusd_raft::log::SPARE_FILE | "adopting"
+        )
 }
 
 /// Follows no link, because any user of the group can create one. Skips what belongs to another user.

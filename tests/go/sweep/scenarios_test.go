@@ -15,6 +15,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	h "rusd/tests/harness"
+	"rusd/tests/namespace"
 )
 
 type scenario struct {
@@ -47,8 +48,9 @@ const adopt, force = "--adopt-etcd-data", "--force-new-cluster"
 
 const (
 	// The backup's temporary files have no names.
-	backupFiles = `^archive|BACKUP_LINEAGE|RESTORED_FROM|rusd-|\(deleted\)`
-	dataFiles   = `/data\.(store|redb)`
+	backupFiles  = `^archive|BACKUP_LINEAGE|RESTORED_FROM|rusd-|\(deleted\)`
+	dataFiles    = `/data\.(store|redb)`
+	segmentFiles = `spare-segment|\.raftlog`
 )
 
 var scenarios = []scenario{
@@ -79,6 +81,10 @@ var scenarios = []scenario{
 	{name: "check", prepare: torn, run: checks, check: isUnchanged,
 		always: `store EIO open .*CURRENT.crc #`},
 	{name: "migrate", prepare: killed, run: migrates, check: recovers("--storage-engine=auto")},
+	{name: "prewrite", prepare: onExt4, run: prewrites, check: recovers(), files: segmentFiles, except: engines[1:],
+		reaches: []string{`create .*spare`, `write .*spare`, `sync .*spare`, `rename .*spare`}},
+	{name: "repair-prewritten", prepare: tornInZeros, run: starts(), check: recovers(), shows: "truncating a torn write",
+		files: segmentFiles, except: engines[1:]},
 	{name: "backup", prepare: checkpointed, run: backsUpNow, check: backupContinues, files: backupFiles, except: engines[1:],
 		reaches: []string{`link .*timeline.json`, `write .*/base/`, `read .*/base/`, `rename .*BACKUP_LINEAGE`}},
 	{name: "continue-backup", prepare: backedUp, run: uploads, check: backupContinues, files: backupFiles, except: engines[1:],
@@ -152,11 +158,43 @@ func killed(l *lab) {
 
 func torn(l *lab) {
 	killed(l)
+	l.tear()
+}
+
+func (l *lab) tear() {
 	path := slices.Max(l.glob("member/wal/*.raftlog"))
 	content := h.Need(os.ReadFile(path))(l)
 	// A later sector of a record has reached the disk, and its first one has not.
 	copy(content[len(bytes.TrimRight(content, "\x00"))+1024:], "torn")
 	h.Check(l, os.WriteFile(path, content, 0o600))
+}
+
+// onExt4 hides the tmpfs, on which no segment is prewritten.
+func onExt4(l *lab) {
+	namespace.MountExt4(l.T, l.volume.Dir, 1<<30)
+	h.Check(l, os.Mkdir(l.subject().Dir, 0o700))
+	h.Check(l, os.Symlink(filepath.Join(l.root, "m0.log"), l.subject().LogPath()))
+	checkpointed(l)
+}
+
+// prewrites must reach a prewritten segment also after a fault of the spare.
+func prewrites(l *lab) bool {
+	m := l.subject()
+	defer l.stop(m)
+	// A member that cannot identify its file system writes no spare.
+	return l.start() && (l.fault.name == "statfs" || l.await(m, func(context.Context) error {
+		if strings.Contains(m.Metrics(), "\nrusd_raft_log_prewritten 1\n") {
+			return nil
+		}
+		l.write(m, 1, 100_000)
+		return errors.New("no segment is prewritten")
+	})) && l.write(m, 3, 0)
+}
+
+func tornInZeros(l *lab) {
+	onExt4(l)
+	l.require(prewrites(l), "no prewritten segment")
+	l.tear()
 }
 
 func (l *lab) overwrite(pattern string) {

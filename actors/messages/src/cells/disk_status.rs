@@ -23,6 +23,8 @@ pub struct DiskStatus {
     pub unpersisted_bytes_max: Limit,
     /// What a purge of the log may copy.
     pub purge_bytes_max: Limit,
+    /// The log may keep a spare segment.
+    pub has_room_for_spare: Flag,
 }
 
 setters! { DiskStatus:
@@ -32,6 +34,7 @@ setters! { DiskStatus:
     set_retained_bytes_max(retained_bytes_max: Option<u64>);
     set_unpersisted_bytes_max(unpersisted_bytes_max: Option<u64>);
     set_purge_bytes_max(purge_bytes_max: Option<u64>);
+    set_has_room_for_spare(has_room_for_spare: bool) -> bool;
 }
 
 impl Writer<DiskStatus> {

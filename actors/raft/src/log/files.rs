@@ -12,12 +12,16 @@
 //! raft-engine cannot skip a new segment or a delete. Both wait while the member's files are
 //! [missing](rusd_held_files).
 //!
+//! A new segment is the [spare](super::spare), if that is complete. Such a segment keeps its zeros when it is closed.
+//!
 //! On macOS raft-engine calls `fsync`, which leaves the data in the drive's cache. There the log is synced through a
 //! second descriptor with [`File::sync_data`], which is `F_FULLFSYNC` on Apple's systems.
 
-use super::LogError;
+use super::pace::ends_step;
 use super::segment::{self, SEGMENT_HEADER_BYTES};
+use super::spare::Spare;
 use super::verify::Segment;
+use super::{LogConfig, LogError};
 use raft_engine::env::{DefaultFileSystem, FileSystem, Handle, Permission, WriteExt};
 use rusd_held_files::when_present;
 use rusd_messages::{MemberStatus, fatal};
@@ -42,6 +46,7 @@ pub(crate) struct LogFiles {
     /// By file name.
     verified: BTreeMap<OsString, Known>,
     pub(super) member: Member,
+    pub(super) spare: Arc<Spare>,
 }
 
 /// The running member that the log belongs to. Without one, a write that lacks space fails at once.
@@ -60,6 +65,7 @@ impl Member {
 /// A verified segment.
 struct Known {
     valid_bytes: usize,
+    prewritten_bytes: u64,
     is_opened: AtomicBool,
 }
 
@@ -72,6 +78,8 @@ pub(crate) struct LogFile {
     is_read_only: bool,
     /// Where its last valid record ended when it was opened. None for a new file.
     valid_bytes: Option<usize>,
+    /// The length that it must keep. 0 unless it is prewritten.
+    prewritten_bytes: u64,
     /// It was created, and has not been synced yet.
     is_new: AtomicBool,
 }
@@ -87,31 +95,34 @@ pub(crate) struct LogFileReader {
 pub(crate) struct LogFileWriter {
     writer: EngineWriter,
     member: Member,
+    /// None in the rewrite queue.
+    spare: Option<Arc<Spare>>,
+    prewritten_bytes: u64,
 }
 
 impl LogFiles {
-    pub(super) fn writable(segments: &[Segment]) -> Self {
+    pub(super) fn writable(config: &LogConfig, segments: &[Segment]) -> Self {
+        let bytes = config.segment_bytes;
         let known = |it: &Segment| {
-            let (valid_bytes, is_opened) = (it.found.valid_bytes, AtomicBool::new(false));
-            Some((
-                it.path.file_name()?.to_owned(),
-                Known {
-                    valid_bytes,
-                    is_opened,
-                },
-            ))
+            let known = Known {
+                valid_bytes: it.found.valid_bytes,
+                prewritten_bytes: u64::from(it.is_prewritten(bytes)) * bytes,
+                is_opened: AtomicBool::new(false),
+            };
+            Some((it.path.file_name()?.to_owned(), known))
         };
         Self {
             is_read_only: false,
             member: Member::default(),
+            spare: Arc::new(Spare::new(&config.dir, bytes)),
             verified: segments.iter().filter_map(known).collect(),
         }
     }
 
-    pub(super) fn read_only(segments: &[Segment]) -> Self {
+    pub(super) fn read_only(config: &LogConfig, segments: &[Segment]) -> Self {
         Self {
             is_read_only: true,
-            ..Self::writable(segments)
+            ..Self::writable(config, segments)
         }
     }
 
@@ -135,6 +146,7 @@ impl LogFile {
             full_sync: NEEDS_FULL_SYNC.then(|| File::open(path)).transpose()?,
             is_read_only: false,
             valid_bytes: None,
+            prewritten_bytes: 0,
             is_new: AtomicBool::new(false),
         })
     }
@@ -161,10 +173,21 @@ impl FileSystem for LogFiles {
     fn create<P: AsRef<Path>>(&self, path: P) -> Result<LogFile> {
         self.check_all_opened()?;
         let path = path.as_ref();
+        let number = appended_number(path);
+        let is_spare = number.is_some() && self.spare.take(path);
+        // This keeps the content of an existing file.
         let file = self
             .member
             .with_space(|| when_present(path, || numbered(DefaultFileSystem.create(path))));
-        let file = LogFile::new(path, file)?;
+        let mut file = LogFile::new(path, file)?;
+        if is_spare {
+            // It is empty if the spare was moved away since its rename.
+            file.prewritten_bytes = file.file_size()? as u64;
+        }
+        if number.is_some() {
+            let is_prewritten = file.prewritten_bytes == self.spare.newest().bytes;
+            self.spare.activated(number.filter(|_| is_prewritten));
+        }
         file.is_new.store(true, Ordering::Relaxed);
         when_present(path, || rusd_held_files::hold(path)).map(|()| file)
     }
@@ -185,6 +208,7 @@ impl FileSystem for LogFiles {
         Ok(LogFile {
             is_read_only,
             valid_bytes: Some(known.valid_bytes),
+            prewritten_bytes: known.prewritten_bytes,
             ..LogFile::new(path, DefaultFileSystem.open(path, permission))?
         })
     }
@@ -213,9 +237,12 @@ impl FileSystem for LogFiles {
 
     fn new_writer(&self, handle: Arc<LogFile>) -> Result<LogFileWriter> {
         self.check_all_opened()?;
-        let writer = DefaultFileSystem.new_writer(handle.file.clone())?;
-        let member = self.member.clone();
-        Ok(LogFileWriter { writer, member })
+        Ok(LogFileWriter {
+            writer: DefaultFileSystem.new_writer(handle.file.clone())?,
+            member: self.member.clone(),
+            spare: appended_number(&handle.path).map(|_| self.spare.clone()),
+            prewritten_bytes: handle.prewritten_bytes,
+        })
     }
 }
 
@@ -270,8 +297,18 @@ impl Seek for LogFileReader {
 
 impl Write for LogFileWriter {
     fn write(&mut self, bytes: &[u8]) -> Result<usize> {
+        let from = self.writer.stream_position()?;
         // A failed write leaves the position unchanged.
-        self.member.with_space(|| self.writer.write(bytes))
+        let written = self.member.with_space(|| self.writer.write(bytes));
+        // raft-engine then truncates the segment, and may begin the next one.
+        let written = written.inspect_err(|_| self.prewritten_bytes = 0)?;
+        let to = from + written as u64;
+        if ends_step(from, to)
+            && let Some(spare) = &self.spare
+        {
+            spare.follow(from, to);
+        }
+        Ok(written)
     }
 
     fn flush(&mut self) -> Result<()> {
@@ -286,13 +323,23 @@ impl Seek for LogFileWriter {
 }
 
 impl WriteExt for LogFileWriter {
+    /// raft-engine calls it when it closes the log, and before the next segment. The zeros are used up by then.
     fn truncate(&mut self, offset: usize) -> Result<()> {
-        numbered(self.writer.truncate(offset))
+        match (offset as u64) < self.prewritten_bytes {
+            true => Ok(()),
+            false => numbered(self.writer.truncate(offset)),
+        }
     }
 
     fn allocate(&mut self, offset: usize, bytes: usize) -> Result<()> {
         self.writer.allocate(offset, bytes)
     }
+}
+
+/// The number of a segment, unless it is in the rewrite queue.
+fn appended_number(path: &Path) -> Option<u64> {
+    let name = path.file_name()?.to_str()?;
+    name.strip_suffix(".raftlog")?.parse().ok()
 }
 
 /// The error as the operating system says it: raft-engine keeps its kind and puts the name of the call in place of the
@@ -317,7 +364,7 @@ mod tests {
     #[test]
     fn a_full_sync_goes_through_the_second_descriptor() {
         let directory = tempfile::tempdir().unwrap();
-        let mut file = LogFiles::writable(&[])
+        let mut file = LogFiles::writable(&LogConfig::new(directory.path()), &[])
             .create(directory.path().join("log"))
             .unwrap();
         assert_eq!(file.full_sync.is_some(), cfg!(target_vendor = "apple"));

@@ -32,6 +32,7 @@ pub mod force;
 mod import;
 mod inherited;
 mod lineage;
+mod pace;
 mod private_key;
 mod purge;
 mod read_only;
@@ -40,6 +41,7 @@ mod repair;
 mod revived;
 pub mod segment;
 mod shed;
+mod spare;
 pub mod state;
 mod synced;
 pub mod tail;
@@ -51,6 +53,7 @@ pub mod writer;
 pub use error::{LogError, WAY_OUT};
 pub use import::Imported;
 pub use inherited::Inherited;
+pub use spare::SPARE_FILE;
 pub use state::{Conf, Identity, Serial, Truncated, Vote};
 pub use synced::Synced;
 pub use tail::{LogTail, StableEntries};
@@ -64,6 +67,7 @@ use rusd_messages::MemberId;
 use rusd_proto::Incarnation;
 use rusd_proto::conf_change::{self, ConfChange};
 use rusd_proto::etcdserverpb::Member;
+use spare::Spare;
 use std::fs::{self, File, TryLockError};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -132,6 +136,8 @@ pub struct Bootstrap {
 
 /// An open log, before it is split into the parts that the core and the writer use.
 pub struct Log {
+    /// It is dropped before the engine releases the directory.
+    spare: Arc<Spare>,
     engine: Arc<Engine>,
     member: files::Member,
     synced: Synced,
@@ -185,8 +191,8 @@ impl Log {
             source,
         })?;
         drop(lock);
-        let files = files::LogFiles::writable(&segments);
-        let member = files.member.clone();
+        let files = files::LogFiles::writable(&config, &segments);
+        let (member, spare) = (files.member.clone(), files.spare.clone());
         let version = segments.last().and_then(|newest| newest.version);
         let compresses = config
             .compresses
@@ -196,18 +202,22 @@ impl Log {
         if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             sync_dir(parent)?;
         }
-        let mut log = Self::load_from(engine, config, &segments, compresses)?;
+        let mut log = Self::load_from((engine, spare), config, &segments, compresses)?;
         log.member = member;
         check(&log)?;
+        log.spare.delete_stale();
+        let segment_bytes = log.config.segment_bytes;
         for segment in segments.iter().filter(|it| it.needs_repair()) {
-            segment.repair(&dir)?;
+            segment.repair(&dir, segment_bytes)?;
         }
+        let prewritten = segments.last().filter(|it| it.is_prewritten(segment_bytes));
+        log.spare.activated(prewritten.map(|it| it.number));
         log.remove_revived()?;
         Ok(log)
     }
 
     fn load_from(
-        engine: Engine,
+        (engine, spare): (Engine, Arc<Spare>),
         config: LogConfig,
         segments: &[Segment],
         compresses: bool,
@@ -215,6 +225,7 @@ impl Log {
         let mut unfinished = segments.iter().filter(|it| it.needs_repair());
         unfinished.try_for_each(Segment::confirm)?;
         let mut log = Self {
+            spare,
             engine: Arc::new(engine),
             member: files::Member::default(),
             synced: Synced::default(),

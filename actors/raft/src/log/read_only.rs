@@ -40,8 +40,10 @@ impl Log {
         let links = link_segments(&segments);
         let config = LogConfig::new(dir);
         let place = links.as_ref().map_or(dir, TempDir::path);
-        let engine = open_engine(&config, place, LogFiles::read_only(&segments), false)?;
-        let log = Self::load_from(engine, config, &segments, false)?;
+        let files = LogFiles::read_only(&config, &segments);
+        let spare = files.spare.clone();
+        let engine = open_engine(&config, place, files, false)?;
+        let log = Self::load_from((engine, spare), config, &segments, false)?;
         for torn in segments.iter().filter(|it| it.found.torn_bytes > 0) {
             tracing::warn!(
                 path = %torn.path.display(),

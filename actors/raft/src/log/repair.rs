@@ -1,8 +1,10 @@
 //! Repairs what a crash has left at the end of a segment: a torn write, preallocated zeros, or a missing header.
 //!
-//! Nothing else truncates a segment when the log is opened.
+//! Nothing else truncates a segment when the log is opened. A prewritten one keeps its length, and gets zeros over the
+//! torn bytes. A crash meanwhile leaves fewer sectors of the same record, which is a torn write again.
 
 use super::segment;
+use super::spare::write_zeros;
 use super::verify::Segment;
 use super::{LogError, sync_dir};
 use std::fs::{self, File, OpenOptions};
@@ -18,8 +20,8 @@ const COPIES_MAX: usize = 8;
 const SPARE_BYTES: u64 = 4 << 20;
 
 impl Segment {
-    /// Makes the file end with its last valid record. It must have been [confirmed](Self::confirm).
-    pub(super) fn repair(&self, dir: &Path) -> Result<(), LogError> {
+    /// Removes what follows the last valid record. It must have been [confirmed](Self::confirm).
+    pub(super) fn repair(&self, dir: &Path, segment_bytes: u64) -> Result<(), LogError> {
         if self.found.torn_bytes > 0 {
             let copy = self.keep_tail(dir)?;
             tracing::warn!(
@@ -30,7 +32,18 @@ impl Segment {
                 "truncating a torn write at the end of the Raft log"
             );
         }
-        self.cut().map_err(LogError::io("truncate", &self.path))
+        match self.is_prewritten(segment_bytes) {
+            true => self.erase().map_err(LogError::io("repair", &self.path)),
+            false => self.cut().map_err(LogError::io("truncate", &self.path)),
+        }
+    }
+
+    /// It syncs even without torn bytes: a killed process may have left its last record in the page cache.
+    fn erase(&self) -> io::Result<()> {
+        let mut file = OpenOptions::new().write(true).open(&self.path)?;
+        file.seek(SeekFrom::Start(self.found.valid_bytes as u64))?;
+        write_zeros(&mut file, self.found.torn_bytes as u64)?;
+        file.sync_all()
     }
 
     fn cut(&self) -> io::Result<()> {

@@ -19,12 +19,18 @@
 //! whose checksums match but which says what this program never writes there, wherever it is: raft-engine trusts such a
 //! record, and panics over a length beyond its end or over entries that do not follow the ones before them.
 //!
+//! A crash does not shorten a prewritten segment. So it is also damage if that has less than its recorded length, and
+//! ends inside a record. Earlier releases truncate it behind a record, and their start withdraws the length.
+//!
 //! Segments are read once, in order, and a record at a time: a segment may have any size. What is in memory is the
 //! largest record, as it was when that was written, or what a damaged length claims, at most the rest of the segment.
 
 use super::REGION;
 use super::compression::expand;
-use super::state::{FORMAT_VERSION_BEFORE, IDENTITY_KEY, Identity, SERIAL_KEY, Serial};
+use super::state::{
+    FORMAT_VERSION_BEFORE, IDENTITY_KEY, INCARNATION_KEY, Identity, PREWRITTEN_KEY, Prewritten,
+    SERIAL_KEY, Serial,
+};
 use super::torn::{self, Tail};
 use super::wire::{read_string, read_u8, read_u64, read_varint};
 use std::io::{self, Cursor, Read, Seek, SeekFrom};
@@ -90,6 +96,16 @@ pub enum Damage {
         offset: usize,
         /// What is wrong with it.
         fault: Fault,
+    },
+    /// A prewritten segment has lost its end.
+    #[error(
+        "it ends inside the record at byte {offset}, but it was synced with {synced_bytes} bytes"
+    )]
+    Short {
+        /// Where the record starts.
+        offset: usize,
+        /// The recorded length.
+        synced_bytes: u64,
     },
     /// A record that does not verify, in a log of format 1, with too many possible records after it to check them all.
     #[error(
@@ -157,6 +173,8 @@ pub struct Before {
     /// What has been moved to the rewrite queue says of the records that were there; None in that queue itself. Entries
     /// are left out of it that were truncated meanwhile, and raft-engine keeps notes of its own there.
     moved: Option<Option<Serial>>,
+    /// The newest recorded length, unless a later start has withdrawn it.
+    prewritten: Option<Prewritten>,
 }
 
 impl Before {
@@ -167,6 +185,7 @@ impl Before {
             serial: None,
             version: None,
             moved: None,
+            prewritten: None,
         }
     }
 
@@ -178,11 +197,18 @@ impl Before {
             serial: None,
             version: rewritten.version,
             moved: Some(rewritten.serial),
+            prewritten: None,
         }
     }
 
     fn is_rewritten(&self) -> bool {
         self.moved.is_none()
+    }
+
+    /// The recorded length of this segment.
+    pub(super) fn synced_bytes(&self, number: u64) -> Option<u64> {
+        let own = |it: &Prewritten| it.segment == number && !self.is_rewritten();
+        self.prewritten.filter(own).map(|it| it.bytes)
     }
 
     fn append(&mut self, first: u64, count: u64) -> Result<(), Fault> {
@@ -315,6 +341,15 @@ pub(crate) fn verify_after(
             }
             Err(fault) if !newest => return Err(Damage::Record { offset, fault }.into()),
             Err(fault) => {
+                let is_cut = record_length(&record).unwrap_or(RECORD_HEADER_BYTES) > end - offset;
+                let is_short = |synced: &u64| is_cut && *synced > end as u64;
+                if let Some(synced_bytes) = before.synced_bytes(number).filter(is_short) {
+                    return Err(Damage::Short {
+                        offset,
+                        synced_bytes,
+                    }
+                    .into());
+                }
                 verified.torn_bytes = before.judge(segment, offset, fault, number as u32)?;
                 break;
             }
@@ -486,11 +521,13 @@ fn verify_item(before: &mut Before, items: &mut &[u8], entries: &mut Entries<'_>
             match operation {
                 OPERATION_PUT => {
                     let value = read_string(items)?;
-                    if is_ours && key == SERIAL_KEY {
-                        return Serial::decode(value).map(Item::Serial);
-                    }
-                    if is_ours && key == IDENTITY_KEY {
-                        before.version = Identity::decode(value).map(|(version, _)| version);
+                    match key {
+                        _ if !is_ours => {}
+                        SERIAL_KEY => return Serial::decode(value).map(Item::Serial),
+                        IDENTITY_KEY => before.version = Identity::decode(value).map(|it| it.0),
+                        INCARNATION_KEY => before.prewritten = None,
+                        PREWRITTEN_KEY => before.prewritten = Some(Prewritten::decode(value)?),
+                        _ => {}
                     }
                 }
                 OPERATION_DELETE => {}

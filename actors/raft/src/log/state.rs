@@ -13,6 +13,7 @@
 //! | `key` | optional: the 32 bytes of the member's private Ed25519 key |
 //! | `inherited` | optional text: the apply mode at the start of the log, then the etcd version to report, if any |
 //! | `lineage` | optional protobuf: the last terms and admissions, and a restore's fingerprint, as `lineage::Lineage` |
+//! | `prewritten` | optional: number u64 and synced length u64 of a segment; a record with `incarnation` withdraws it |
 //! | `#` | secret of the log u64, serial number of the record u64 |
 //!
 //! All are written in the same record as the entries they belong with; every record has `vote` and `#`.
@@ -53,6 +54,7 @@ pub(crate) const LINEAGE_KEY: &[u8] = b"lineage";
 pub(crate) const FORMER_PEERS_KEY: &[u8] = b"former";
 pub(crate) const FORMER_KEYS_KEY: &[u8] = b"former-keys";
 pub(crate) const PRIVATE_KEY_KEY: &[u8] = b"key";
+pub(crate) const PREWRITTEN_KEY: &[u8] = b"prewritten";
 
 /// Under `lost` while `--force-new-cluster` is at work.
 pub(crate) const FORCING_NOTE: &str = "forcing";
@@ -90,6 +92,23 @@ impl Identity {
             member: MemberId(member),
         };
         Some((version, Some(identity)))
+    }
+}
+
+/// A segment whose zeros were synced before its first record. No crash shortens it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Prewritten {
+    pub(super) segment: u64,
+    pub(super) bytes: u64,
+}
+
+impl Prewritten {
+    pub(super) fn encode(self) -> Vec<u8> {
+        [self.segment, self.bytes].map(u64::to_be_bytes).concat()
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        decode_u64s(bytes).map(|[segment, bytes]| Self { segment, bytes })
     }
 }
 

@@ -15,8 +15,10 @@ pub(super) struct Segment {
     pub(super) found: Verified,
     /// The version of the log's format at its end.
     pub(super) version: Option<u32>,
-    number: u64,
+    pub(super) number: u64,
     file_bytes: u64,
+    /// Its recorded length.
+    synced_bytes: Option<u64>,
     /// What the earlier segments have said.
     before: Before,
 }
@@ -37,6 +39,7 @@ impl Segment {
                 before: *before,
                 found: segment::verify_after(before, &mut file, number, is_newest)?,
                 version: before.version,
+                synced_bytes: before.synced_bytes(number),
             })
         };
         read().map_err(|error| LogError::unverified(path, error))
@@ -45,6 +48,12 @@ impl Segment {
     /// Whether the file lacks its header, or continues after its last valid record.
     pub(super) fn needs_repair(&self) -> bool {
         self.found.valid_bytes == 0 || self.file_bytes != self.found.valid_bytes as u64
+    }
+
+    /// Whether it keeps its zeros. Only the newest segment may end with zeros, so they must be used up when the next
+    /// one begins at `segment_bytes`.
+    pub(super) fn is_prewritten(&self, segment_bytes: u64) -> bool {
+        self.synced_bytes == Some(segment_bytes) && self.file_bytes == segment_bytes
     }
 
     /// The newest file of the rewrite queue may hold several unsynced records, so any invalid tail of it counts as

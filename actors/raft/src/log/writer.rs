@@ -4,6 +4,7 @@
 use super::brief_wait::BriefWait;
 use super::files::Member;
 use super::purge::Purger;
+use super::spare::{self, Spare};
 use super::state::{self, Conf, Serial, Truncated, Vote};
 use super::{Engine, Log, LogError, REGION, RaftEntry, Synced};
 use crate::metrics;
@@ -106,6 +107,10 @@ pub struct Persisted {
 
 /// Writes append batches, one after the other.
 pub struct LogWriter {
+    /// It is dropped before the engine releases the directory.
+    spare: Arc<Spare>,
+    /// The last prewritten segment whose length this writer has recorded.
+    recorded_segment: u64,
     pub(super) engine: Arc<Engine>,
     pub(super) dir: PathBuf,
     fsync: bool,
@@ -132,6 +137,8 @@ impl LogWriter {
     pub(super) fn new(log: &Log) -> Self {
         metrics::init();
         Self {
+            spare: log.spare.clone(),
+            recorded_segment: 0,
             engine: log.engine.clone(),
             dir: log.config.dir.clone(),
             fsync: log.config.fsync,
@@ -147,6 +154,9 @@ impl LogWriter {
     /// Reports the durations of syncs to a running member, and lets writes wait for its disk monitor.
     pub(crate) fn attach(&self, status: MemberStatus) {
         Writer::of(&status.log).set_compresses(self.compresses);
+        if self.fsync && spare::overwrites_in_place(&self.dir) {
+            self.spare.enable(status.clone());
+        }
         self.member.0.get_or_init(|| status);
     }
 
@@ -172,6 +182,11 @@ impl LogWriter {
         let mut put = |key: &[u8], value| batch.put(REGION, key.to_vec(), value).map_err(failed);
         for (key, value) in notes {
             put(key, value.clone())?;
+        }
+        // It follows the notes, because an incarnation withdraws it. A start has a new writer.
+        let prewritten = self.spare.newest();
+        if std::mem::replace(&mut self.recorded_segment, prewritten.segment) != prewritten.segment {
+            put(state::PREWRITTEN_KEY, prewritten.encode())?;
         }
         // Also when it has not changed: the newest record has it, whatever becomes of older ones.
         if let Some(vote) = append
@@ -232,6 +247,8 @@ impl LogWriter {
     /// Another writer of the same log. Only one of them may write at a time.
     pub fn another(&self) -> Self {
         Self {
+            spare: self.spare.clone(),
+            recorded_segment: 0,
             engine: self.engine.clone(),
             dir: self.dir.clone(),
             fsync: self.fsync,

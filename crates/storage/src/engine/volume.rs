@@ -1,7 +1,7 @@
 //! Free disk space, and the one table of the margins that work on the disk leaves.
 //!
 //! ```text
-//!   free space below   3 x reserve       an archive on this disk stops growing
+//!   free space below   3 x reserve       an archive on this disk stops growing; the log's spare goes a segment earlier
 //!                      margin + floor    the backup writes no temporary files
 //!                      margin            the checkpoint and the retained log give way
 //!                      write reserve     no data is added; unused pages of the engine count as free

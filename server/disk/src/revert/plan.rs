@@ -129,7 +129,10 @@ pub(super) fn steps(found: &Found) -> Vec<Step> {
         steps.extend(sync_all());
         let segments = found.names(Log).filter(|name| is_segment(name));
         steps.extend(segments.map(|name| set_aside(Log, name)));
-        steps.extend([LOCK_FILE, witness::NAME].map(|name| Step::Remove(Log, name.to_owned())));
+        steps.extend(
+            [LOCK_FILE, witness::NAME, rusd_raft::log::SPARE_FILE]
+                .map(|name| Step::Remove(Log, name.to_owned())),
+        );
         steps.push(Step::Sync(Log));
         for dir in [Member, Snap, Log] {
             steps.extend(found.installs(dir));

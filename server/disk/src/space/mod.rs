@@ -72,6 +72,8 @@ pub struct Verdict {
     pub wants_persist: bool,
     /// What a purge of the log may copy.
     pub purge_bytes_max: u64,
+    /// The log may keep a spare segment.
+    pub has_room_for_spare: bool,
 }
 
 /// See the module.
@@ -80,6 +82,7 @@ pub struct Space {
     segment_bytes: u64,
     is_short: bool,
     was_tight: bool,
+    has_room_for_spare: bool,
     /// Since when writes have been waiting for housekeeping to give way.
     blocked_since_ms: Option<u64>,
     /// The engine's size on disk, and the largest logical size since it last shrank.
@@ -256,6 +259,7 @@ impl Space {
             segment_bytes,
             is_short: false,
             was_tight: false,
+            has_room_for_spare: false,
             blocked_since_ms: None,
             peak: (0, 0),
             removals: Removals::default(),
@@ -280,6 +284,18 @@ impl Space {
         let fallen = (fallen / u128::from(self.peak.1.max(1))) as u64;
         let unused = usage.unused_bytes;
         fallen.max(unused.unwrap_or(disk.saturating_sub(2 * logical)))
+    }
+
+    /// The spare segment gives way before all other housekeeping. It returns only with room for itself and for the
+    /// segment that it has become, so that the state does not flap.
+    fn judge_spare(&mut self, usage: &Usage) -> bool {
+        let (for_storage, for_log) = usage.wanted_bytes(true);
+        let (volume, wanted) = usage
+            .log
+            .map_or((usage.storage, for_storage), |it| (it, for_log));
+        let segments = if self.has_room_for_spare { 1 } else { 3 };
+        self.has_room_for_spare = volume.free_bytes >= wanted + segments * self.segment_bytes;
+        self.has_room_for_spare
     }
 
     /// Judges this member's own disks. Deletes grow sled's file, so it keeps the reserve of a single member.
@@ -342,6 +358,7 @@ impl Space {
             unpersisted_bytes_max: usage.unpersisted_bytes_max(),
             wants_persist: usage.unpersisted_bytes > usage.unpersisted_bytes_max() / 2,
             purge_bytes_max: purge_bytes_max(usage.log.unwrap_or(usage.storage)),
+            has_room_for_spare: self.judge_spare(usage),
         }
     }
 }

@@ -49,6 +49,20 @@ fn the_wanted_space_ends_a_shortage() {
 }
 
 #[test]
+fn p11_the_spare_segment_gives_way_first_and_does_not_flap() {
+    let space = &mut Space::new(10 * MB);
+    let mut judge = |free| {
+        let verdict = space.measured(0, &usage(free, 100, 0, 30), false);
+        assert!(!verdict.is_short);
+        verdict.has_room_for_spare
+    };
+    assert_eq!(
+        [329, 330, 310, 309, 329].map(&mut judge),
+        [false, true, true, false, false]
+    );
+}
+
+#[test]
 fn p11_the_retained_log_can_be_copied() {
     let retained = |free| {
         let verdict = Space::new(10 * MB).measured(0, &usage(free, 600, 0, 100), false);
