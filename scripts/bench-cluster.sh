@@ -3,6 +3,7 @@
 #
 #   scripts/bench-cluster.sh zones                              each kind of call, with members 2 ms and 30 ms apart
 #   scripts/bench-cluster.sh mix                                what the load of three API servers costs, in three zones
+#   scripts/bench-cluster.sh mix -volume ext4 -distance 2ms/1ms/1ms   the same on ext4, over a device of 1 ms; as root
 #   scripts/bench-cluster.sh -only 'idle|rates' -keys 1000      CPU without requests, and at fixed rates over all members
 #   scripts/bench-cluster.sh -only loads                        puts, gets and watches at each role
 #   scripts/bench-cluster.sh -only reads -read-mode lease       lease reads beside serializable reads, at the leader
@@ -32,5 +33,7 @@ fi
 if [[ ${1:-} == faults ]] && unshare --map-root-user --mount true; then
     exec unshare --map-root-user --mount go run ./bench "$@"
 fi
+# The mounts of -volume end with their namespace, also after a kill.
+[[ " $*" != *" -volume"* ]] || exec go run -exec 'unshare --mount' ./bench "$@"
 [[ ! ${1:-} =~ ^(membership|faults|zones|mix)$ ]] || exec go run ./bench "$@"
 exec go run ./bench cluster "$@"

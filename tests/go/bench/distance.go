@@ -13,11 +13,15 @@ import (
 const distanceSyntax = "zones (2ms/1ms/4ms), regions (30ms/30ms/10ms), or PEERS/CLIENTS/SYNC: the round trips of members and of clients, and the time of a sync"
 
 // distance is the round trips and the sync time of a healthy cluster.
-type distance struct{ peers, clients, sync time.Duration }
+type distance struct {
+	peers, clients, sync time.Duration
+	// volume is each member's file system, if any. Then sync is the time of each request to its device.
+	volume string
+}
 
 var namedDistances = map[string]distance{
-	"zones":   {2 * time.Millisecond, time.Millisecond, 4 * time.Millisecond},
-	"regions": {30 * time.Millisecond, 30 * time.Millisecond, 10 * time.Millisecond},
+	"zones":   {peers: 2 * time.Millisecond, clients: time.Millisecond, sync: 4 * time.Millisecond},
+	"regions": {peers: 30 * time.Millisecond, clients: 30 * time.Millisecond, sync: 10 * time.Millisecond},
 }
 
 func parseDistance(text string) (*distance, error) {
@@ -28,7 +32,7 @@ func parseDistance(text string) (*distance, error) {
 	if err != nil || len(times) != 3 || min(times[0], times[1], times[2]) < 0 {
 		return nil, fmt.Errorf("-distance is %q: use %s", text, distanceSyntax)
 	}
-	return &distance{times[0], times[1], times[2]}, nil
+	return &distance{peers: times[0], clients: times[1], sync: times[2]}, nil
 }
 
 // String is the inverse of parseDistance.
@@ -42,7 +46,11 @@ func (d distance) String() string {
 }
 
 func (d distance) conditions() string {
-	return fmt.Sprintf("Relays add a round trip of %v between members, and of %v for clients. Each sync is delayed by %v.", d.peers, d.clients, d.sync)
+	disk := "Each sync"
+	if d.volume != "" {
+		disk = "Each member has " + d.volume + " on a device in memory. Each request to that"
+	}
+	return fmt.Sprintf("Relays add a round trip of %v between members, and of %v for clients. %s is delayed by %v.", d.peers, d.clients, disk, d.sync)
 }
 
 // start starts three members. A member's Addr leads through a relay, and its Conn is direct.
@@ -53,8 +61,16 @@ func (d *distance) start(kind harness.Options) (*faulty, error) {
 	if err != nil {
 		return nil, err
 	}
+	if d.volume != "" {
+		if err := passFirstSegment(f.Members[0]); err != nil {
+			f.close()
+			return nil, err
+		}
+	}
 	for _, m := range f.Members {
-		f.hosts[m].syncDelay.Store(&delay{each: d.sync, isExact: true})
+		if d.volume == "" {
+			f.hosts[m].syncDelay.Store(&delay{each: d.sync, isExact: true})
+		}
 		direct := m.Addr
 		if m.Addr, err = f.listen("127.0.0.1:0", func(caller net.Conn) { f.relayBytes(caller, direct, clientLinks) }); err != nil {
 			f.close()

@@ -44,6 +44,8 @@ type faulty struct {
 	background sync.WaitGroup
 	// heal ends the fault of inject, and returns its error.
 	heal func() error
+	// unmounts has a function for each volume.
+	unmounts []func()
 }
 
 type faultyOptions struct {
@@ -151,6 +153,9 @@ func (f *faulty) close() {
 	if f.hasTmpfs && len(f.Members) > 0 {
 		unix.Unmount(f.Members[0].DataDir(), unix.MNT_DETACH)
 	}
+	for _, unmount := range f.unmounts {
+		unmount()
+	}
 	f.Close()
 	os.RemoveAll(f.dir)
 }
@@ -179,7 +184,12 @@ func (f *faulty) reserve(kind harness.Options) error {
 		return err
 	}
 	h.Member, f.hosts[m] = m, h
-	if f.hasLargeDisks {
+	if d := f.distance; d != nil && d.volume != "" {
+		var unmount func()
+		if unmount, err = mountVolume(m.DataDir(), d.volume, d.sync); unmount != nil {
+			f.unmounts = append(f.unmounts, unmount)
+		}
+	} else if f.hasLargeDisks {
 		err = mountExt4(m.DataDir())
 	} else if f.isIsolated || f.hasTmpfs && h.number == 1 {
 		err = mountTmpfs(m.DataDir(), 0, diskBytes)

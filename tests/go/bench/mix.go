@@ -45,6 +45,7 @@ func mix(args []string) (err error) {
 	before := fs.String("before", "", "another build of rusd, measured beside this one")
 	withEtcd := fs.Bool("etcd", true, "compare with etcd")
 	compresses := fs.Bool("compressed", true, "also measure rusd with --peer-compress-prefixes")
+	volume := volumeFlag(fs)
 	fs.Parse(args)
 	wanted, err := regexp.Compile(*only)
 	cases := slices.DeleteFunc(slices.Clone(mixCases), func(c mixCase) bool { return err != nil || !wanted.MatchString(c.name) })
@@ -54,6 +55,7 @@ func mix(args []string) (err error) {
 	if run.distance, err = parseDistance(*apart); err != nil {
 		return err
 	}
+	run.distance.volume = *volume
 	if run.workloads, err = podWorkloads("", 3*run.nodes); err != nil {
 		return err
 	}

@@ -39,6 +39,7 @@ func zones(args []string) error {
 	chosen := fs.String("distance", "zones,regions", "a list of "+distanceSyntax)
 	flags := fs.String("flags", "", "more flags for rusd, such as --read-mode=lease")
 	before := fs.String("before", "", "another build of rusd, measured beside this one")
+	volume := volumeFlag(fs)
 	fs.Parse(args)
 	distances, err := list(*chosen, parseDistance)
 	if err != nil {
@@ -67,6 +68,7 @@ func zones(args []string) error {
 	}
 	run.subjects = append(run.subjects, subject{strings.TrimSpace("rusd " + *flags), harness.SubjectBin(), own})
 	for _, d := range distances {
+		d.volume = *volume
 		err = errors.Join(err, run.compareAt(d))
 	}
 	return err

@@ -35,7 +35,7 @@ func rowsFor(name string, prepare zoneLoad, callers ...int) (rows []zoneRow) {
 
 var plainRows = slices.Concat(
 	rowsFor("put", putting(256), 1, 16, 500),
-	rowsFor("put of 15 kB", putting(15_000), 64),
+	rowsFor("put of 15 kB", putting(15_000), 1, 64),
 	rowsFor("put of 1 MB", putting(1_000_000), 1, 8),
 	rowsFor("txn of 128 puts", unprepared(putBatch), 32),
 	rowsFor("txn that compares a range", withKeys(1100, 8, compareRange), 32),
