@@ -24,6 +24,7 @@ use rusd_messages::metrics::{gauge, gauges};
 use rusd_messages::space::Refusal;
 use rusd_messages::{Clock, MemberId, MemberStatus, Port, Published, Reply, Writer, fatal};
 use rusd_mvcc::engine::{DiskReports, DiskSpace};
+use rusd_process::MemoryUse;
 use rusd_proto::etcdserverpb::AlarmType;
 use rusd_raft::{Log, LogError};
 use rusd_storage::Views;
@@ -354,6 +355,7 @@ impl Monitor {
         let plan = (self.space).plan(self.clock.now_ms(), &usage, spending, peers);
         (self.budget).grant(plan.granted_bytes, plan.refusal, plan.verdict.has_room);
         self.limit_log(Some(&plan));
+        self.size_snapshots(Some(&usage));
         self.limit_housekeeping(plan.verdict, plan.is_wanted);
         let before = self.last.replace(plan);
         export(&usage, &plan);
@@ -381,7 +383,15 @@ impl Monitor {
     fn drop_plan(&mut self) {
         self.budget.grant(i64::MAX, None, true);
         self.limit_log(None);
+        self.size_snapshots(None);
         self.last = None;
+    }
+
+    fn size_snapshots(&self, usage: Option<&Usage>) {
+        let room = |it: &Usage| it.snapshot_room_bytes(MemoryUse::now().spare_bytes());
+        self.verdicts.set_snapshot_room_bytes(usage.map(room));
+        self.verdicts
+            .set_data_bytes(usage.map(|it| it.logical_bytes));
     }
 
     fn limit_log(&self, plan: Option<&Plan>) {

@@ -10,13 +10,13 @@ const CELLS: &[(&str, &str, &str)] = &[
     ("actors/messages/src/cells/status.rs", "MemberStatus",
      "raft log disk apply_load peers log_hold leader_move joined stopping relaying snapshot_refused"),
     ("actors/messages/src/cells/status.rs", "LogStatus", "syncs compresses"),
-    ("actors/messages/src/cells/status.rs", "PeerStatus", "awaited short reader"),
+    ("actors/messages/src/cells/status.rs", "PeerStatus", "awaited short room reader"),
     ("actors/messages/src/cells/raft_status.rs", "RaftStatus",
      "term leader committed applied reads_are_local is_learner unpersisted_bytes fork handover busy_ms elected \
       leader_lost synced ticked writing applying lease_expiry vetted overrun outpaced successors"),
     ("actors/messages/src/cells/disk_status.rs", "DiskStatus",
      "short_of_space appends_paused lacks_files space retained_bytes_max unpersisted_bytes_max purge_bytes_max \
-      has_room_for_spare"),
+      has_room_for_spare data_bytes snapshot_room_bytes"),
 ];
 
 /// Each cell, and the only file that makes its `Writer`.

@@ -1,7 +1,7 @@
 //! Members that get the state of another one, as no log has any more what they lack, or their own is lost.
 
 use crate::behaviour::{hash, insist, others, read};
-use crate::support::cluster::Cluster;
+use crate::support::cluster::{Cluster, STABLE_LEADER};
 use crate::support::relay::Flow;
 use crate::support::{PATIENCE, READY, data_file, live};
 use etcd_client::{Client, PutOptions, WatchOptions};
@@ -94,6 +94,23 @@ async fn has_the_same(cluster: &Cluster, member: usize) {
 fn said(cluster: &mut Cluster, member: usize, words: &str) -> usize {
     let log = cluster.server(member).log_so_far().iter();
     log.filter(|line| line.contains(words)).count()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_returning_member_gets_a_snapshot_that_is_much_smaller_than_the_retained_log() {
+    let mut cluster = Cluster::with_flags(3, &STABLE_LEADER);
+    let leader = cluster.leader().await;
+    let (member, mut client) = ((leader + 1) % 3, cluster.patient_client(leader).await);
+    cluster.stop(member);
+    // These fill the log, and add no data.
+    for _ in 0..80 {
+        client.delete(vec![b'x'; 1 << 20], None).await.unwrap();
+    }
+    cluster.restart(member);
+    has_the_same(&cluster, member).await;
+    cluster.server(member).logged(INSTALLED);
+    let leader = cluster.server(leader);
+    assert_eq!(leader.metric("rusd_raft_log_begins_after_index"), 0.0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -94,6 +94,7 @@ impl Leadership {
             syncs: status.log.syncs.get(),
             writing_since_ms: status.raft.writing.get(),
             is_short: status.disk.short_of_space.get(),
+            snapshot_room_bytes: status.disk.snapshot_room_bytes.get().unwrap_or(0),
             is_paused,
             is_outpaced: status.raft.outpaced.get(),
             is_leaving: self.handover.is_some(),
@@ -132,6 +133,7 @@ impl Ticking for Leadership {
 
         let (health, shared) = (self.core.health(), Writer::of(&links.status.peers));
         shared.set_short(health.peers_short());
+        shared.set_room(health.peers_room());
         shared.set_awaited(health.awaited().to_vec());
         for cause in effects.changed {
             report::sickness(health, cause);

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::{LeaseTimeToLiveResponse, Member};
 
-/// Send a member a snapshot: the log does not have any more what it lacks. What becomes of it is reported by
+/// Send a member a snapshot: the log does not have any more what it lacks, or is much larger. The result is in
 /// [`PeerEvent::SnapshotSent`](crate::raft::PeerEvent::SnapshotSent).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SendSnapshot {
@@ -13,7 +13,7 @@ pub struct SendSnapshot {
     pub member: MemberId,
     /// In which this member leads.
     pub term: Term,
-    /// The last entry that the log does not have any more: an older snapshot is of no use.
+    /// The leader goes on after this entry at the earliest: an older snapshot is of no use.
     pub log_begins_after: Index,
 }
 

@@ -37,6 +37,12 @@ pub const TAIL_UNAPPLIED_BYTES: usize = AMPLE.tail_unapplied;
 /// Bytes of entries that are kept for a member that is behind. One that is further behind is sent a snapshot.
 pub(crate) const LAG_BYTES_MAX: u64 = 1 << 30;
 
+/// A returning member that has missed fewer bytes gets the log. One window of appends has them all.
+pub(crate) const SNAPSHOT_LAG_BYTES_MIN: u64 = 32 << 20;
+
+/// Otherwise it gets a snapshot if the log is so many times as large. A snapshot has fixed costs, and can fail.
+pub(crate) const SNAPSHOT_GAIN_MIN: u64 = 4;
+
 /// Bytes of entries that are kept for a member while a snapshot is sent to it. Beyond that, it needs another one.
 pub(crate) const SENDING_BYTES_MAX: u64 = 4 << 30;
 

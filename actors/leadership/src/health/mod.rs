@@ -103,6 +103,8 @@ pub struct Facts {
     pub busy_ms: u64,
     /// Whether its disk is short of space.
     pub is_short: bool,
+    /// The largest snapshot for which it has disk space and memory to spare.
+    pub snapshot_room_bytes: u64,
     /// Whether the log takes no entries, for lack of space or files.
     pub is_paused: bool,
     /// Whether its files were deleted, moved or replaced.
@@ -267,6 +269,7 @@ impl Health {
         report.echoes_ms = echoes.collect();
         report.round_trips_ms = self.trips.recent();
         report.queueing_ms = self.trips.queueing_ms;
+        report.snapshot_room_bytes = facts.snapshot_room_bytes;
         let serves = facts.raft.is_healthy && !facts.raft.is_stopping && !facts.is_overrun;
         let condition = &mut report.condition;
         condition.hears = facts.reports.keys().map(|it| it.0).collect();
@@ -345,6 +348,15 @@ impl Health {
         reports
             .filter(|(_, (_, it))| it.condition.is_short || !it.condition.is_paused)
             .map(|(id, it)| (*id, it.1.condition.is_short))
+            .collect()
+    }
+
+    /// The room for a snapshot of each peer with a current report. One whose log is paused has none.
+    pub(crate) fn peers_room(&self) -> BTreeMap<MemberId, u64> {
+        let reports = self.facts.reports.iter();
+        reports
+            .filter(|(_, (_, it))| !it.condition.is_short && !it.condition.is_paused)
+            .map(|(id, it)| (*id, it.1.snapshot_room_bytes))
             .collect()
     }
 

@@ -25,6 +25,10 @@ pub struct DiskStatus {
     pub purge_bytes_max: Limit,
     /// The log may keep a spare segment.
     pub has_room_for_spare: Flag,
+    /// The size of the data and its history, before compression.
+    pub data_bytes: Limit,
+    /// The largest snapshot for which this member has disk space and memory to spare.
+    pub snapshot_room_bytes: Limit,
 }
 
 setters! { DiskStatus:
@@ -35,6 +39,8 @@ setters! { DiskStatus:
     set_unpersisted_bytes_max(unpersisted_bytes_max: Option<u64>);
     set_purge_bytes_max(purge_bytes_max: Option<u64>);
     set_has_room_for_spare(has_room_for_spare: bool) -> bool;
+    set_data_bytes(data_bytes: Option<u64>);
+    set_snapshot_room_bytes(snapshot_room_bytes: Option<u64>);
 }
 
 impl Writer<DiskStatus> {

@@ -77,6 +77,8 @@ pub struct PeerStatus {
     pub awaited: Value<Vec<MemberId>>,
     /// `short_of_space` of each peer with a current report.
     short: Value<BTreeMap<MemberId, bool>>,
+    /// `snapshot_room_bytes` of those peers.
+    room: Value<BTreeMap<MemberId, u64>>,
     reader: OnceLock<flume::Sender<()>>,
 }
 
@@ -86,7 +88,12 @@ impl PeerStatus {
         self.short.get().get(&peer).copied()
     }
 
-    /// Wakes `reader` when that changes. Only the first call counts.
+    /// The largest snapshot that a peer can take without a shortage. 0 without a current report.
+    pub fn snapshot_room_bytes(&self, peer: MemberId) -> u64 {
+        self.room.get().get(&peer).copied().unwrap_or(0)
+    }
+
+    /// Wakes `reader` when a peer's shortage changes. Only the first call counts.
     pub fn wake_on_short(&self, reader: flume::Sender<()>) {
         self.reader.get_or_init(|| reader);
     }
@@ -94,6 +101,7 @@ impl PeerStatus {
 
 setters! { PeerStatus:
     set_awaited(awaited: Vec<MemberId>);
+    set_room(room: BTreeMap<MemberId, u64>);
 }
 
 impl Writer<PeerStatus> {

@@ -51,6 +51,12 @@ impl LogSizes {
         (self.total(self.count_through(index))).saturating_sub(self.persisted_bytes)
     }
 
+    /// The bytes of the entries in `(after, through]`.
+    pub(super) fn between(&self, after: Index, through: Index) -> u64 {
+        let total = |index| self.total(self.count_through(index));
+        total(through).saturating_sub(total(after))
+    }
+
     /// The newest known entry that more than `bytes` follow.
     pub(super) fn beyond(&self, bytes: u64) -> Option<Index> {
         Some(self.marks.get(self.count_beyond(bytes).checked_sub(1)?)?.0)

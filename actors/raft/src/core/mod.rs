@@ -52,6 +52,7 @@ mod peers;
 mod proposals;
 mod read_lease;
 mod reads;
+mod returning;
 mod slow_disk;
 mod snapshot;
 mod timing;
@@ -67,7 +68,7 @@ use forwarded::Forwarded;
 use kept_log::KeptLog;
 use proposals::Proposals;
 use raft::Storage;
-use raft::eraftpb::Message;
+use raft::eraftpb::{Message, MessageType};
 use read_lease::ReadLease;
 use reads::Reads;
 use rusd_messages::lineage::Lineage;
@@ -80,6 +81,7 @@ use rusd_messages::{
 };
 use rusd_proto::{EtcdError, RequestKind};
 use snapshot::Install;
+use std::collections::BTreeMap;
 
 pub use config::{CoreConfig, StartError};
 pub use counts::Counts;
@@ -145,6 +147,7 @@ pub struct Core {
     removal_ready: ReadyNumber,
     truncate: Option<Truncated>,
     kept_log: KeptLog,
+    returning: BTreeMap<MemberId, returning::Return>,
     truncate_since_ms: u64,
     applied: Index,
     /// Where the log ended at start: entries up to here were acknowledged by an earlier process.
@@ -216,6 +219,7 @@ impl Core {
             forwarded: Forwarded::default(),
             handover: handover::Handover::default(),
             kept_log: KeptLog::new(config.budget),
+            returning: BTreeMap::new(),
             config,
             gate,
             status: Writer::of(&cells.raft),
@@ -375,8 +379,14 @@ impl Core {
             message.term = 0;
         }
         let committed = Index(message.commit);
+        let (from, kind) = (MemberId(message.from), message.get_msg_type());
         match self.gate.step(message) {
-            Ok(()) => self.disk.hear_commit(committed),
+            Ok(()) => {
+                self.disk.hear_commit(committed);
+                if kind == MessageType::MsgAppendResponse {
+                    self.weigh_snapshot(from);
+                }
+            }
             // A process that has joined has all that its member acknowledged. The leader has then counted a copy.
             Err(Refusal::Commit) if self.cells.joined.get().is_none() => {
                 let last = self.gate.last();
@@ -414,7 +424,9 @@ impl Core {
     pub fn connection(&mut self, member: MemberId, stands: bool) {
         self.gate.connection(member, stands);
         self.kept_log.connection(member, stands);
-        if !stands {
+        if stands {
+            self.note_return(member);
+        } else {
             self.peer_supports_read_lease(member, false);
             // The next request to that member must state the newest committed entry.
             self.publish_vetting();

@@ -14,6 +14,7 @@ use super::{Gate, receipts};
 use crate::limits;
 use raft::eraftpb::{Message, MessageType};
 use raft::{Progress, ProgressState};
+use rusd_messages::{Index, MemberId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The resends to one follower since its last progress.
@@ -80,6 +81,33 @@ impl Gate {
             self.probe(from);
         }
         stepped
+    }
+
+    /// Through where a follower's log matches, if this leader streams entries to it.
+    pub(crate) fn replicated(&self, member: MemberId) -> Option<Index> {
+        let progress = self.raft().prs().get(member.0)?;
+        (self.leads() && progress.state == ProgressState::Replicate)
+            .then_some(Index(progress.matched))
+    }
+
+    /// Sends a snapshot through `index` or later, in place of entries that the log still has. If that fails, raft-rs
+    /// probes the follower and sends those entries.
+    pub(crate) fn send_snapshot(&mut self, member: MemberId, index: Index) {
+        let raft = &mut self.node.raft;
+        let Some(progress) = raft.mut_prs().get_mut(member.0) else {
+            return;
+        };
+        progress.become_snapshot(index.0);
+        (raft.msgs).retain(|it| (it.to, it.get_msg_type()) != (member.0, MessageType::MsgAppend));
+        let mut message = Message {
+            msg_type: MessageType::MsgSnapshot,
+            from: raft.id,
+            to: member.0,
+            term: raft.term,
+            ..Message::default()
+        };
+        message.mut_snapshot().mut_metadata().index = index.0;
+        raft.msgs.push(message);
     }
 
     /// Finds out what a paused follower has received.

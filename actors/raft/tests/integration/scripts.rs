@@ -506,6 +506,31 @@ impl World {
             }
             // The clock goes on, and the next ticks still carry the times of before.
             "pause" => self.paused_ms += args.next_pos().unwrap().parse::<u64>()?,
+            _ => self.snapshot_input(command)?,
+        }
+        Ok(())
+    }
+
+    fn snapshot_input(&mut self, command: &Command) -> Result<(), Box<dyn Error>> {
+        let mut args = command.consume_args();
+        match command.name.as_str() {
+            "data" => {
+                let megabytes: u64 = args.next_pos().unwrap().parse()?;
+                Writer::of(&self.status.disk).set_data_bytes(Some(megabytes << 20));
+            }
+            // The peers with a current report, and their room for a snapshot in MiB.
+            "reports" => {
+                let room = std::iter::from_fn(|| args.next_key());
+                let room = room
+                    .map(|(name, it)| (MemberId(member(name)), it.parse::<u64>().unwrap() << 20));
+                let (room, peers) = (BTreeMap::from_iter(room), Writer::of(&self.status.peers));
+                peers.set_short(room.iter().map(|(id, it)| (*id, *it == 0)).collect());
+                peers.set_room(room);
+            }
+            kind @ ("snapshot-arrived" | "snapshot-failed") => {
+                let peer = MemberId(member(args.next_pos().unwrap()));
+                self.core().snapshot_sent(peer, kind == "snapshot-arrived");
+            }
             name => return Err(format!("unknown command {name}").into()),
         }
         Ok(())
@@ -610,6 +635,8 @@ rusd_kit::run_dir!("tests/scripts", World::default(), [
     a_removal_waits_for_its_commit_index
     a_removed_leader_calls_its_successor
     a_restart_goes_by_the_members_table
+    a_returning_member_gets_a_snapshot
+    a_returning_member_gets_the_log
     a_backlogged_follower
     a_slow_follower
     a_slow_leader

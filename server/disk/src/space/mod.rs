@@ -158,6 +158,13 @@ impl Usage {
         (wanted(self.storage) + self.rewrite_bytes(), wanted(log))
     }
 
+    /// The largest snapshot that causes no shortage of space or memory. The new engine may take twice the size of its
+    /// data. The key index of small records is larger than they are.
+    pub fn snapshot_room_bytes(&self, spare_memory_bytes: u64) -> u64 {
+        let (wanted, _) = self.wanted_bytes(true);
+        (self.storage.free_bytes.saturating_sub(wanted) / 2).min(spare_memory_bytes / 4)
+    }
+
     /// What an engine that reuses no space needs for a defragmentation.
     fn rewrite_bytes(&self) -> u64 {
         u64::from(!self.reuses_space) * self.logical_bytes

@@ -63,6 +63,15 @@ fn p11_the_spare_segment_gives_way_first_and_does_not_flap() {
 }
 
 #[test]
+fn a_snapshot_needs_spare_space_and_spare_memory() {
+    let room = |(free, memory)| usage(free, 100, 0, 30).snapshot_room_bytes(memory * MB) / MB;
+    assert_eq!(
+        [(500, 1_000), (500, 40), (299, 1_000), (500, 0)].map(room),
+        [100, 10, 0, 0]
+    );
+}
+
+#[test]
 fn p11_the_retained_log_can_be_copied() {
     let retained = |free| {
         let verdict = Space::new(10 * MB).measured(0, &usage(free, 600, 0, 100), false);
