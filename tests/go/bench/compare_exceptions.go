@@ -43,6 +43,12 @@ var exceptions = []exception{
 		onlyDelays: true,
 	},
 	{
+		fault:      "A member restarts while a peer is silent.",
+		prevents:   "It waits 2 s for that peer, which may have been forced to form a new cluster. The old cluster could acknowledge writes that the new one never gets.",
+		covers:     restartsBesideSilence,
+		onlyDelays: true,
+	},
+	{
 		fault:    "A member that its peers cannot dial restarts beside etcd.",
 		prevents: "Those members would keep counting the original beside an admitted copy.",
 	},
@@ -140,6 +146,12 @@ func reserveLeavesSlowQuorum(faults []scheduledFault) bool { return isShortBesid
 func startsBelowReserve(faults []scheduledFault) bool {
 	short, restart := findFault(faults, "nearly-full-disk"), findFault(faults, "restarted")
 	return short >= 0 && restart > short && faults[restart].role == faults[short].role
+}
+
+// A stopped or killed peer refuses the connection, so nobody waits for it.
+func restartsBesideSilence(faults []scheduledFault) bool {
+	silent, restart := findFault(faults, "frozen", "isolated"), findFault(faults, "restarted")
+	return silent >= 0 && restart > silent && faults[restart].role != faults[silent].role
 }
 
 func quorumNeedsUndialable(faults []scheduledFault) bool {

@@ -178,6 +178,9 @@ func TestMissingWritesAreFound(t *testing.T) {
 func TestOnlyTheListedFaultsAreExceptions(t *testing.T) {
 	for name, want := range map[string]excuse{
 		"slow-disk@leader+nearly-full-disk@follower":           excusesDelays,
+		"frozen@follower+restarted@other":                      excusesDelays,
+		"restarted@other+frozen@follower":                      excusesNothing,
+		"stopped@follower+restarted@other":                     excusesNothing,
 		"stopped@other+low-disk@follower":                      excusesNothing,
 		"low-disk@leader+restarted@leader":                     excusesNothing,
 		"slow-disk@leader+low-disk@follower":                   excusesNothing,
