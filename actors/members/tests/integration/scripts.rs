@@ -1,10 +1,10 @@
 //! Golden scripts of the members actor's core: `scripts/` holds them.
 //!
 //! The member is 1, named `n1`. Commands: `new [version=3.N]`, `changed [members=1/2] [published=true] [version=V]
-//! [downgrade=V] [NOSPACE=ID] [CORRUPT=ID]` (what the replicated state says now), `connected V` (the version of member
-//! 2), `lead`, `follow`, `lost` (no leader is known), each in the term before or `term=N`,
-//! `raise KIND`, `tick MS`, and `ok PROPOSAL` or `fail PROPOSAL` for the outcome of a proposal: `publish`, `version`
-//! or an alarm. What is proposed then is shown after each.
+//! [started=true] [pinned=true] [downgrade=V] [NOSPACE=ID] [CORRUPT=ID]` (what the replicated state says now),
+//! `connected V` (the version of member 2), `lead`, `follow`, `lost` (no leader is known), each in the term before or
+//! `term=N`, `raise KIND`, `tick MS`, and `ok PROPOSAL` or `fail PROPOSAL` for the outcome of a proposal: `publish`,
+//! `version` or an alarm. What is proposed then is shown after each.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
@@ -13,6 +13,7 @@ use rusd_kit::Args;
 use rusd_members::reconciler::Reconciler;
 use rusd_members::version::ClusterVersion;
 use rusd_members::{MembersConfig, Proposal};
+use rusd_messages::peer_keys::Pinner;
 use rusd_messages::{MemberId, Published, Role, RoleChanged, Term};
 use rusd_proto::Incarnation;
 use rusd_proto::etcdserverpb::{AlarmMember, AlarmType, Member};
@@ -65,6 +66,12 @@ impl Runner {
                     }));
                 }
                 "published" => attributes = true,
+                "started" => drop(
+                    published
+                        .incarnations
+                        .insert(MemberId(1), Incarnation::default()),
+                ),
+                "pinned" => drop(published.pins.insert(MemberId(1), [1; 32].pin(&[]))),
                 "version" => published.cluster_version = Some((*value).to_owned()),
                 "downgrade" => published.downgrade_target = Some((*value).to_owned()),
                 kind => published.alarms.push(AlarmMember {
