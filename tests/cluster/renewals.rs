@@ -82,6 +82,27 @@ async fn a_follower_forwards_renewals_without_waiting_for_earlier_ones() {
     renew_without_a_round_trip(cluster, members, &url).await;
 }
 
+/// Nothing from the leader arrives, so no round can end. The long election timeout keeps that leader meanwhile.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_renewal_at_one_of_two_followers_needs_no_round() {
+    let flags = ["--heartbeat-interval=100", "--election-timeout=10000"];
+    let mut cluster = Cluster::with_flags(3, &flags);
+    let leader = cluster.leader().await;
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    let mut client = cluster.patient_client(followers[0]).await;
+    let lease = client.lease_grant(600, None).await.unwrap().id();
+    // This first renewal opens the link.
+    let (mut keeper, mut responses) = client.lease_keep_alive(lease).await.unwrap();
+    let before = cluster.server(leader).metric(RENEWED);
+
+    cluster.relay.set(&[leader], &followers, Flow::Held);
+    keeper.keep_alive().await.unwrap();
+    let has_renewed = || cluster.server(leader).metric(RENEWED) > before;
+    until("the leader has renewed the lease", has_renewed).await;
+    cluster.relay.heal();
+    assert_eq!(responses.message().await.unwrap().unwrap().ttl(), 600);
+}
+
 struct Proxy(Child);
 
 impl Drop for Proxy {

@@ -26,6 +26,12 @@ impl Clock {
         let passed = moment().saturating_sub(self.started);
         u64::try_from(passed.as_millis()).unwrap_or(u64::MAX)
     }
+
+    /// Microseconds since the start.
+    pub fn now_us(self) -> u64 {
+        let passed = moment().saturating_sub(self.started);
+        u64::try_from(passed.as_micros()).unwrap_or(u64::MAX)
+    }
 }
 
 /// How long ago the machine was started.

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use rusd_proto::conf_change::ConfChange;
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::raftpb::Message;
-use rusd_proto::{ApplyResult, EtcdError};
+use rusd_proto::{ApplyResult, EtcdError, Incarnation};
 use tokio::sync::OwnedSemaphorePermit;
 
 /// Put `data` (an encoded `InternalRaftRequest` whose header id is `id`) into the log.
@@ -56,12 +56,19 @@ pub struct ReadIndex {
 pub struct UrgentReadIndex {
     /// The request.
     pub read: ReadIndex,
+    /// The follower for which this leader asks. If the two are a quorum, no round is needed.
+    pub asker: Option<Asker>,
 }
 
-impl From<ReadIndex> for UrgentReadIndex {
-    fn from(read: ReadIndex) -> Self {
-        Self { read }
-    }
+/// A follower that has forwarded a query. It uses the answer only if it is still in `term` when that arrives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Asker {
+    /// Its member.
+    pub member: MemberId,
+    /// Its process.
+    pub process: Incarnation,
+    /// Its term when it sent the query.
+    pub term: Term,
 }
 
 /// The state machine has applied entries: returns their credits.

@@ -35,7 +35,7 @@ pub struct Links {
     pub send_snapshot: Port<SendSnapshot>,
     /// Messages for other members.
     pub outbox: Arc<Outbox>,
-    /// The clock that ticks are made from. Only a member with read leases reads it.
+    /// The clock that ticks are made from. It also times read rounds and read leases.
     pub clock: Clock,
 }
 
@@ -148,6 +148,7 @@ impl Raft {
         self.input_bytes = 0;
         let mut effects = std::mem::take(&mut self.effects);
         while self.thread.is_some() {
+            self.core.time_reads(|| self.links.clock.now_us());
             self.core.drive(&mut effects);
             if !self.core.is_backlogged() {
                 self.withheld.clear();

@@ -3,7 +3,7 @@
 use super::context::{Limits, ask};
 use super::stalls::Stalls;
 use rusd_messages::peers::AskLeader;
-use rusd_messages::raft::ReadIndex;
+use rusd_messages::raft::{Asker, ReadIndex, UrgentReadIndex};
 use rusd_messages::{Clock, ClusterId, Index, MemberId, MemberStatus, Port, Proposer, RaftStatus};
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::{Code, EtcdError};
@@ -25,7 +25,7 @@ handles! {
         proposer: &'a Proposer = &context.proposer,
         ask_leader: &'a Port<AskLeader> = &context.ports.ask_leader,
         read_index: &'a Port<ReadIndex> = &context.ports.read_index,
-        urgent_read_index: &'a Port<rusd_messages::raft::UrgentReadIndex> = &context.ports.urgent_read_index,
+        urgent_read_index: &'a Port<UrgentReadIndex> = &context.ports.urgent_read_index,
         stalls: &'a Stalls = &context.stalls,
     }
 }
@@ -67,19 +67,21 @@ impl Consensus<'_> {
 
     /// Returns once the newest view is at least as new as every write acknowledged before the call.
     pub(super) fn linearize(self) -> impl Future<Output = Result<(), EtcdError>> {
-        self.read_barrier::<true, _>(self.read_index())
+        self.read_barrier::<true, _>(self.read_index(), |read| read)
     }
 
     /// The same, even while this member relays its clients' calls. Only the leader can renew a lease.
-    /// It waits for no round that began earlier, so it takes one round trip.
-    pub(super) async fn linearize_as_leader(self) -> Result<(), EtcdError> {
-        self.read_barrier::<false, _>(self.urgent_read_index())
+    /// It waits for no round that began earlier, so it takes one round trip, or none if `asker` completes a quorum.
+    pub(super) async fn linearize_as_leader(self, asker: Option<Asker>) -> Result<(), EtcdError> {
+        let message = move |read| UrgentReadIndex { read, asker };
+        self.read_barrier::<false, _>(self.urgent_read_index(), message)
             .await
     }
 
-    async fn read_barrier<const MUST_SERVE: bool, M: From<ReadIndex> + Send + 'static>(
+    async fn read_barrier<const MUST_SERVE: bool, M: Send + 'static>(
         self,
         port: &Port<M>,
+        message: impl FnOnce(ReadIndex) -> M,
     ) -> Result<(), EtcdError> {
         if self.raft().reads_are_local() {
             return Ok(());
@@ -97,7 +99,7 @@ impl Consensus<'_> {
         self.in_time(async {
             let index = match leased {
                 Some(index) => index,
-                None => match ask(port, |reply| ReadIndex { reply }.into()).await {
+                None => match ask(port, |reply| message(ReadIndex { reply })).await {
                     Err(EtcdError::Unhealthy) => return Err(refusal()),
                     index => index?,
                 },

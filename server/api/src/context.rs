@@ -15,7 +15,7 @@ use rusd_messages::lease::{ListLeases, TimeToLive};
 use rusd_messages::members::RaiseAlarm;
 use rusd_messages::mvcc::{Defragment, Digest, DigestAt, LeaseKeys, PinState};
 use rusd_messages::peers::AskLeader;
-use rusd_messages::raft::{IsInSync, ProposeChange, ReadIndex, TransferLeader};
+use rusd_messages::raft::{Asker, IsInSync, ProposeChange, ReadIndex, TransferLeader};
 use rusd_messages::reader::Read;
 use rusd_messages::watch::{
     CloseStream, FromStream, OpenStream, SinkLimits, SinkReady, WakeStreams,
@@ -273,8 +273,8 @@ impl Context {
     }
 
     /// Renews a lease, if this member leads. Returns its TTL in seconds, or 0 if it does not exist.
-    pub async fn renew_here(&self, lease: LeaseId) -> Result<i64, EtcdError> {
-        Leases::of(self).renew_here(lease).await
+    pub async fn renew_here(&self, lease: LeaseId, asker: Option<Asker>) -> Result<i64, EtcdError> {
+        Leases::of(self).renew_here(lease, asker).await
     }
 
     /// The remaining TTL of a lease, if this member leads; without a header.
@@ -282,8 +282,9 @@ impl Context {
         &self,
         id: LeaseId,
         keys: bool,
+        asker: Option<Asker>,
     ) -> Result<Option<pb::LeaseTimeToLiveResponse>, EtcdError> {
-        Leases::of(self).time_to_live_here(id, keys).await
+        Leases::of(self).time_to_live_here(id, keys, asker).await
     }
 
     /// Reads one key of the newest view, as etcd's probes do.

@@ -378,7 +378,7 @@ async fn l_05_a_deposed_leader_renews_nothing_though_its_timer_has_not_heard_of_
     world.live_leases.insert(lease, 60);
     world.live_leases.get(lease).unwrap().open(u64::MAX);
     for (term, leader, expected) in [(2, 7, Ok(60)), (3, 8, Err(EtcdError::NotPrimary))] {
-        let (answer, ()) = tokio::join!(world.api.context().renew_here(lease), async {
+        let (answer, ()) = tokio::join!(world.api.context().renew_here(lease, None), async {
             let asked = told(&world.urgent_read_index).await.read;
             world
                 .raft

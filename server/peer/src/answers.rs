@@ -35,7 +35,7 @@ pub(super) const NO_LEARNER: Refusal = refusal(
 /// Renews a lease.
 pub async fn renew(context: &Context, body: Bytes) -> Answer {
     let request = pb::LeaseKeepAliveRequest::decode(body).map_err(|_| BAD_QUESTION)?;
-    match context.renew_here(LeaseId(request.id)).await {
+    match context.renew_here(LeaseId(request.id), None).await {
         Ok(0) => Err(NO_LEASE),
         Ok(ttl) => {
             let response = pb::LeaseKeepAliveResponse {
@@ -56,7 +56,7 @@ pub async fn time_to_live(context: &Context, body: Bytes) -> Answer {
         .and_then(|request| request.request)
         .ok_or(BAD_QUESTION)?;
     match context
-        .time_to_live_here(LeaseId(request.id), request.keys)
+        .time_to_live_here(LeaseId(request.id), request.keys, None)
         .await
     {
         Ok(None) => Err(NO_LEASE),

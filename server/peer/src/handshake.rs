@@ -41,7 +41,7 @@ const LEARNERS_MAX: &str = "max-learners=";
 const CAPABILITIES: &str = "capabilities=";
 /// Release 1.3.0 uses only the extensions that are named here. A name never changes its meaning.
 const OWN_CAPABILITIES: &str = "read-lease,facts,policies,leader-priority,history-bounds,membership,lease-times,\
-                                health,receipts,bound-proposals,relay,lease-batches";
+                                health,receipts,bound-proposals,relay,lease-batches,lease-terms";
 /// No header names the release, but this capability is new in 1.3.0.
 const NEW_IN_1_3: &str = "lease-batches";
 
@@ -257,10 +257,12 @@ pub fn is_rusd(headers: &HeaderMap) -> bool {
 
 /// Whether the other side is a member of rusd from before 1.3.0.
 pub(super) fn is_old_rusd(headers: &HeaderMap) -> bool {
-    let mut names = rusd_parameter(headers, CAPABILITIES)
-        .unwrap_or_default()
-        .split(',');
-    is_rusd(headers) && !names.any(|it| it.trim() == NEW_IN_1_3)
+    is_rusd(headers) && !has_capability(headers, NEW_IN_1_3)
+}
+
+pub(super) fn has_capability(headers: &HeaderMap, name: &str) -> bool {
+    let names = rusd_parameter(headers, CAPABILITIES).unwrap_or_default();
+    names.split(',').any(|it| it.trim() == name)
 }
 
 /// Says that the sender has forced the addressee out.
@@ -379,7 +381,7 @@ mod tests {
         assert_eq!(identity.takes(&headers), Ok(()));
         let names = rusd_parameter(&headers, CAPABILITIES).unwrap();
         assert!(
-            names.split(',').count() == 12 && !names.contains(' '),
+            names.split(',').count() == 13 && !names.contains(' '),
             "{names}"
         );
         let earlier = HeaderMap::from_iter([(RUSD, HeaderValue::from_static(RUSD_PROTOCOL))]);

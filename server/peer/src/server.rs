@@ -226,7 +226,7 @@ impl PeerServer {
             LeaseTimes => lease_times::receive(peers, read(request).await?),
             LeaseLink => Ok(lease_batches::serve(
                 self.api.clone(),
-                sender,
+                (sender, handshake::incarnation(request.headers())),
                 is_still_admitted(sender, request.headers()),
                 request.into_body(),
             )),

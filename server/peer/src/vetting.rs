@@ -29,7 +29,7 @@ const DEFAULT_URL: &str = "http://localhost:2380";
 /// See the module.
 #[derive(Debug)]
 pub struct Vetting {
-    status: MemberStatus,
+    pub(super) status: MemberStatus,
     pub(super) inputs: Port<PeerInput>,
     token: u64,
     /// This member's start before the present one. None if this start has forced a new cluster.

@@ -97,7 +97,12 @@ impl LocalClock {
 
     /// What it shows at a time.
     pub fn shows_ms(self, at_us: Micros) -> u64 {
-        (at_us - self.started_us) * self.rate_per_mille / 1_000_000
+        self.shows_us(at_us) / 1_000
+    }
+
+    /// The same in microseconds.
+    pub(crate) fn shows_us(self, at_us: Micros) -> u64 {
+        (at_us - self.started_us) * self.rate_per_mille / 1_000
     }
 
     /// When it shows so much.

@@ -165,6 +165,7 @@ impl Host {
         }
         let caller = Caller {
             known: self.checks.known(),
+            elected: self.checks.consensus.newest_term(),
             operation,
         };
         self.send(

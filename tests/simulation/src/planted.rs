@@ -47,6 +47,8 @@ pub enum Planted {
     RevocationByDeposedLeader,
     /// A read round is taken for proof of leadership, though those of followers are confirmed too.
     RenewalByDeposedLeader,
+    /// A follower forwards a renewal to its former leader, in that one's term, and does not check its own.
+    RenewalInFormerTerm,
     /// The log is cut as far as this member's engine allows, whatever Raft keeps for followers.
     TruncatedWhatFollowersNeed,
     /// An engine that came from another member does not say so.

@@ -25,7 +25,7 @@ receive! { ticking Raft:
     ReadIndex => |raft, read, context| raft.input(0, context, |core| core.read_index(read));
     UrgentReadIndex => |raft, urgent, context| {
         let reads = raft.deferring.urgent_reads.take().chain([urgent]);
-        raft.input(0, context, |core| reads.for_each(|it| core.urgent_read_index(it.read)));
+        raft.input(0, context, |core| reads.for_each(|it| core.urgent_read_index(it)));
     };
     PeerInput => |raft, input, context| match input {
         PeerInput::Step(step, member, process) => raft.step(step, (member, process), context),

@@ -51,6 +51,7 @@ mod participation;
 mod peers;
 mod proposals;
 mod read_lease;
+mod read_pace;
 mod reads;
 mod returning;
 mod slow_disk;
@@ -75,6 +76,7 @@ use rusd_messages::lineage::Lineage;
 use rusd_messages::mvcc::Apply;
 use rusd_messages::raft::{
     EnginePersisted, IsInSync, PeerEvent, Propose, ProposeChange, ReadIndex, TransferLeader,
+    UrgentReadIndex,
 };
 use rusd_messages::{
     Index, MemberId, MemberStatus, Overload, RaftStatus, Reply, RoleChanged, Term, Writer,
@@ -346,10 +348,18 @@ impl Core {
         }
     }
 
-    /// The same, but a leader starts the next round without waiting for those in flight.
-    pub fn urgent_read_index(&mut self, read: ReadIndex) {
+    /// The same, but a leader waits for no earlier round. It needs none if it and the asker are a quorum.
+    pub fn urgent_read_index(&mut self, UrgentReadIndex { read, asker }: UrgentReadIndex) {
+        if asker.is_some_and(|it| self.is_confirmed_by(it)) {
+            return read.reply.send(Ok(self.gate.committed()));
+        }
         self.read_index(read);
         self.reads.hurry();
+    }
+
+    /// Call it before [`Core::drive`]. It spaces the rounds of reads, and reads the clock only while one waits.
+    pub fn time_reads(&mut self, now_us: impl FnOnce() -> u64) {
+        self.reads.time(now_us);
     }
 
     /// Gives raft-rs a message whose sender is verified, unless it must wait or be dropped.

@@ -6,7 +6,7 @@ use crate::gate::{Refusal, is_misaddressed};
 use crate::vetting::{Action, Facts};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use rusd_messages::lineage::{Admission, Lineage};
-use rusd_messages::raft::OfferSnapshot;
+use rusd_messages::raft::{Asker, OfferSnapshot};
 use rusd_messages::vetting::{Judgement, Sighting};
 use rusd_messages::{Index, MemberId};
 use rusd_proto::{Incarnation, admission};
@@ -217,6 +217,17 @@ impl Core {
             return Err(Refusal::Index);
         }
         Ok(())
+    }
+
+    /// Whether a request for the read index from that process would be answered at once, and in the asker's term.
+    pub(super) fn is_confirmed_by(&mut self, asker: Asker) -> bool {
+        asker.term == self.gate.standing().term
+            && !self.is_passive()
+            && !self.is_leaving()
+            && self.lost.is_none()
+            && self.gate.is_confirmed_by(asker.member)
+            && self.vetting.hears(asker.member, asker.process, self.now_ms)
+            && self.vetting.counts(asker.member, self.gate.committed())
     }
 
     /// Says whether a staged snapshot is to be installed. If so, this member stalls until it is, and the new lineage is

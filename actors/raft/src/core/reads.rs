@@ -5,9 +5,11 @@
 //! attempt is unique by member, incarnation and counter, so that no answer is taken for another's, and what others
 //! say late to one attempt does not confirm the next. An answer to any attempt will do.
 //!
-//! At a leader, an urgent read starts the next round at once. An attempt also confirms all earlier rounds, because it
-//! began after their reads arrived. So only the newest round is ever repeated.
+//! Rounds overlap as far as `read_pace.rs` allows. At a leader, an urgent read starts the next round at once.
+//! An attempt also confirms all earlier rounds, because it began after their reads arrived. So only the newest round is
+//! ever repeated.
 
+use super::read_pace::ReadPace;
 use crate::limits;
 use rusd_messages::{Index, MemberId, Overload, Reply};
 use rusd_proto::EtcdError;
@@ -34,9 +36,11 @@ pub(super) struct Reads {
     is_urgent: bool,
     /// Whether this member has been without a leader since the last attempt.
     was_leaderless: bool,
-    /// When the last attempt was sent, and to whom.
+    /// When the last attempt was sent.
     sent_ms: u64,
+    /// To whom the attempts in flight were sent.
     leader: MemberId,
+    pace: ReadPace,
     slow_rounds: u64,
     failed_rounds: u64,
 }
@@ -52,6 +56,7 @@ impl Reads {
             was_leaderless: false,
             sent_ms: 0,
             leader: member,
+            pace: ReadPace::default(),
             slow_rounds: 0,
             failed_rounds: 0,
         }
@@ -88,12 +93,31 @@ impl Reads {
             .is_some_and(|it| it.attempt > self.attempts);
     }
 
-    /// The name of an attempt to send to the leader now, if one is due: no round is under way and somebody waits, an
-    /// urgent read waits, or the last attempt may have lost its response.
+    /// Reads a precise clock, if a read waits.
+    pub(super) fn time(&mut self, now_us: impl FnOnce() -> u64) {
+        if self.any() {
+            self.pace.now_us = now_us();
+        }
+    }
+
+    fn in_flight(&self) -> u64 {
+        let oldest = self.waiting.front();
+        oldest.map_or(0, |it| self.attempts + 1 - it.attempt)
+    }
+
+    /// Whether only a response lets the next round start, unless a read is urgent.
+    pub(super) fn is_full(&self) -> bool {
+        self.in_flight() >= self.pace.rounds_max()
+    }
+
+    /// The name of an attempt to send to the leader now, if one is due: a read waits for a round that may start, or the
+    /// last attempt may have lost its response.
     pub(super) fn due(&mut self, leader: MemberId, now_ms: u64) -> Option<Vec<u8>> {
-        let in_flight = self.attempts + 1 - self.waiting.front()?.attempt;
-        let may_overlap =
+        let has_new_read = self.waiting.back()?.attempt > self.attempts;
+        let in_flight = self.in_flight();
+        let is_urgent =
             self.is_urgent && leader == self.member && in_flight < limits::URGENT_ROUNDS_MAX;
+        let may_overlap = is_urgent || has_new_read && self.pace.allows(in_flight);
         if in_flight > 0 && !may_overlap {
             if !self.was_leaderless && now_ms < self.sent_ms + limits::READ_INDEX_RETRY_MS {
                 return None;
@@ -101,8 +125,9 @@ impl Reads {
             self.slow_rounds += 1;
         }
         self.attempts += 1;
+        self.pace.sent(self.attempts);
         self.was_leaderless = false;
-        (self.is_urgent, self.sent_ms, self.leader) = (false, now_ms, leader);
+        (self.is_urgent, self.sent_ms) = (false, now_ms);
         Some(self.name(self.attempts))
     }
 
@@ -111,16 +136,9 @@ impl Reads {
         parts.iter().flat_map(|part| part.to_be_bytes()).collect()
     }
 
-    /// Whether a round is in flight.
-    pub(super) fn has_round(&self) -> bool {
-        self.waiting
-            .front()
-            .is_some_and(|it| it.attempt <= self.attempts)
-    }
-
     /// When the last attempt of the round in flight was sent.
     pub(super) fn sent_ms(&self) -> Option<u64> {
-        self.has_round().then_some(self.sent_ms)
+        (self.in_flight() > 0).then_some(self.sent_ms)
     }
 
     /// Since when the first read has waited.
@@ -139,6 +157,7 @@ impl Reads {
             return;
         };
         if attempt <= self.attempts && name == self.name(attempt) {
+            self.pace.confirmed(attempt);
             self.answer(|it| it.attempt <= attempt, &Ok(index));
         }
     }
@@ -163,7 +182,8 @@ impl Reads {
 
     /// A former leader will not answer, so its rounds start again.
     pub(super) fn follow(&mut self, leader: MemberId) {
-        if self.leader != leader && self.has_round() {
+        if std::mem::replace(&mut self.leader, leader) != leader {
+            self.pace.forget_distance();
             self.waiting
                 .iter_mut()
                 .for_each(|it| it.attempt = self.attempts + 1);

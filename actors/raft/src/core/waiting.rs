@@ -25,8 +25,8 @@ impl Core {
             && !self.is_passive()
     }
 
-    /// Whether a read round is in flight. A new read has to wait for the next one.
+    /// Whether a new read has to wait for the end of a round.
     pub(crate) fn reads_can_wait(&self) -> bool {
-        self.reads.has_round()
+        self.reads.is_full()
     }
 }

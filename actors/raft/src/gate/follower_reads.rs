@@ -8,21 +8,28 @@
 //!   So a follower that accepts it is in no later term, which is all that its response to a heartbeat would prove.
 //!
 //! The read then takes two messages instead of six, and one round trip instead of two. No clock is involved.
+//! A forwarded renewal is confirmed in the same way. Its query names the term, and the lease link checks it.
 
 use super::Gate;
 use raft::eraftpb::{Message, MessageType};
+use rusd_messages::MemberId;
 
 impl Gate {
     /// Whether this is a request for the read index that this leader can answer at once.
     pub(super) fn is_confirmed_by_sender(&self, message: &Message) -> bool {
-        let raft = self.raft();
         message.get_msg_type() == MessageType::MsgReadIndex
-            && self.leads()
+            && self.is_confirmed_by(MemberId(message.from))
+    }
+
+    /// Whether this member leads, has every committed entry, and is a quorum together with `follower`.
+    pub(crate) fn is_confirmed_by(&self, follower: MemberId) -> bool {
+        let raft = self.raft();
+        self.leads()
             && self.confirms_reads()
             && !self.membership.is_changing()
             && raft
                 .prs()
-                .has_quorum(&[raft.id, message.from].into_iter().collect())
+                .has_quorum(&[raft.id, follower.0].into_iter().collect())
     }
 
     pub(super) fn answer_read(&mut self, mut request: Message) {

@@ -11,7 +11,9 @@ use goldenscript::{Argument, Command, Context, Runner};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use rusd_messages::leadership::LeaderCommand;
 use rusd_messages::mvcc::{Apply, EntryKind};
-use rusd_messages::raft::{EnginePersisted, Propose, ReadIndex, TransferLeader};
+use rusd_messages::raft::{
+    Asker, EnginePersisted, Propose, ReadIndex, TransferLeader, UrgentReadIndex,
+};
 use rusd_messages::{Index, MemberId, MemberStatus, Pending, Reply, RequestId, Term, Writer};
 use rusd_proto::conf_change::{Change, ConfChange};
 use rusd_proto::etcdserverpb::{InternalRaftRequest, LeaseRevokeRequest, Member, PutRequest};
@@ -38,6 +40,8 @@ struct World {
     paused_ms: u64,
     refusals: Refusals,
     now_ms: u64,
+    /// The clock of read rounds.
+    reads_us: u64,
     in_flight: Option<Append>,
     unapplied: Vec<Apply>,
     proposals: BTreeMap<u64, Pending<ApplyResult>>,
@@ -155,6 +159,8 @@ impl World {
     /// Drives the core and tells what came of it.
     fn drive(&mut self, out: &mut String) {
         let mut effects = Vec::new();
+        let now_us = self.reads_us;
+        self.core().time_reads(|| now_us);
         self.core().drive(&mut effects);
         self.core().check();
         for effect in effects {
@@ -422,16 +428,7 @@ impl World {
                     self.propose(id, bytes, revoke, term.map(Term));
                 }
             }
-            "read" | "urgent-read" => {
-                for name in std::iter::from_fn(|| args.next_pos()) {
-                    let (reply, pending) = Reply::channel();
-                    self.reads.insert(name.to_owned(), pending);
-                    match command.name.as_str() {
-                        "read" => self.core().read_index(ReadIndex { reply }),
-                        _ => self.core().urgent_read_index(ReadIndex { reply }),
-                    }
-                }
-            }
+            "read" | "urgent-read" => self.read(command)?,
             "persisted" => {
                 assert!(self.persist(), "nothing in flight");
             }
@@ -473,9 +470,32 @@ impl World {
         Ok(())
     }
 
+    fn read(&mut self, command: &Command) -> Result<(), Box<dyn Error>> {
+        let mut args = command.consume_args();
+        let term = Term(args.take_key("term").map_or(Ok(0), str::parse)?);
+        let asker = args.take_key("for").map(|name| Asker {
+            member: MemberId(member(name)),
+            process: PEER_PROCESS,
+            term,
+        });
+        for name in std::iter::from_fn(|| args.next_pos()) {
+            let (reply, pending) = Reply::channel();
+            self.reads.insert(name.to_owned(), pending);
+            let read = ReadIndex { reply };
+            match command.name.as_str() {
+                "read" => self.core().read_index(read),
+                _ => self
+                    .core()
+                    .urgent_read_index(UrgentReadIndex { read, asker }),
+            }
+        }
+        Ok(())
+    }
+
     fn extension_input(&mut self, command: &Command) -> Result<(), Box<dyn Error>> {
         let mut args = command.consume_args();
         match command.name.as_str() {
+            "wait-us" => self.reads_us += args.next_pos().unwrap().parse::<u64>()?,
             "refused" => self
                 .core()
                 .connection_refused(MemberId(member(args.next_pos().unwrap()))),
@@ -661,4 +681,7 @@ rusd_kit::run_dir!("tests/scripts", World::default(), [
     truncation
     uncommitted_log_and_transfer
     urgent_reads
+    overlapping_reads
+    forwarded_renewals
+    forwarded_renewals_of_five
 ]);

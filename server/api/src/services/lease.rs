@@ -13,6 +13,7 @@ use futures_core::Stream;
 use rusd_messages::lease::{ListLeases, TimeToLive};
 use rusd_messages::mvcc::{LEASE_KEYS_MAX, LeaseKeys};
 use rusd_messages::peers::LeaderQuestion;
+use rusd_messages::raft::Asker;
 use rusd_messages::{LeaseId, Port, Renewer};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
@@ -123,7 +124,7 @@ impl Api {
         self.unary(Rpc::LeaseTimeToLive, caller, request, async {
             auth.authorize(caller, |may| may.authenticated()).await?;
             let (lease, keys) = (LeaseId(request.id), request.keys);
-            let here = || leases.time_to_live_here(lease, keys);
+            let here = || leases.time_to_live_here(lease, keys, None);
             let question = |reply| LeaderQuestion::TimeToLive { lease, keys, reply };
             let answer = consensus.at_leader(here, question).await?;
             let mut response = answer.unwrap_or_else(|| pb::LeaseTimeToLiveResponse {
@@ -189,10 +190,10 @@ handles! {
 impl Leases<'_> {
     /// Makes sure that the lease timer of this member is the one that counts (L-05): it leads, and has applied every
     /// lease granted before the call. Costs nothing while nobody else has a vote.
-    async fn confirm_leadership(self) -> Result<(), EtcdError> {
+    async fn confirm_leadership(self, asker: Option<Asker>) -> Result<(), EtcdError> {
         let raft = self.consensus().raft();
         let term = raft.term();
-        let linearized = self.consensus().linearize_as_leader().await;
+        let linearized = self.consensus().linearize_as_leader(asker).await;
         // A follower's reads are confirmed too, and its timer may not have heard yet that it leads no more.
         match (linearized, self.consensus().is_leader()) {
             (Ok(()), true) if raft.term() == term => Ok(()),
@@ -214,7 +215,7 @@ impl Leases<'_> {
             .authorize_leases(caller, Access::Write, &[lease])
             .await?;
         let question = |reply| LeaderQuestion::Renew { lease, reply };
-        let here = || self.renew_here(lease);
+        let here = || self.renew_here(lease, None);
         let ttl = self.consensus().at_leader(here, question).await?;
         Ok(pb::LeaseKeepAliveResponse {
             header: Some(header),
@@ -224,9 +225,13 @@ impl Leases<'_> {
     }
 
     /// Renews a lease, if this member leads: the seconds it has again, or 0.
-    pub(crate) async fn renew_here(self, lease: LeaseId) -> Result<i64, EtcdError> {
+    pub(crate) async fn renew_here(
+        self,
+        lease: LeaseId,
+        asker: Option<Asker>,
+    ) -> Result<i64, EtcdError> {
         let at_ms = self.consensus().clock().now_ms();
-        self.confirm_leadership().await?;
+        self.confirm_leadership(asker).await?;
         if let Some(ttl) = self.renewer().renew_in_place(lease, at_ms) {
             return Ok(ttl);
         }
@@ -239,9 +244,10 @@ impl Leases<'_> {
         self,
         id: LeaseId,
         keys: bool,
+        asker: Option<Asker>,
     ) -> Result<Option<pb::LeaseTimeToLiveResponse>, EtcdError> {
         let at_ms = self.consensus().clock().now_ms();
-        self.confirm_leadership().await?;
+        self.confirm_leadership(asker).await?;
         let remaining = ask(self.time_to_live(), |reply| TimeToLive { id, at_ms, reply });
         let Some(remaining) = self.consensus().in_time(remaining).await? else {
             return Ok(None);

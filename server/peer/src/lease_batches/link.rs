@@ -1,15 +1,15 @@
 //! The follower's end of a lease link.
 
 use super::wire::{self, Outcome, Query};
-use super::{BATCH_MAX, PATH};
-use crate::{Peers, dial};
+use super::{BATCH_MAX, PATH, TAKES_TERMS};
+use crate::{Peers, dial, handshake};
 use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt};
 use http::{Method, StatusCode};
 use http_body::Frame;
 use http_body_util::StreamBody;
-use rusd_messages::MemberId;
 use rusd_messages::peers::LeaderQuestion;
+use rusd_messages::{MemberId, Term};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::LeaseTimeToLiveResponse;
 use std::collections::BTreeMap;
@@ -49,7 +49,7 @@ impl Link {
 
     /// Returns the question if it needs a request of its own.
     pub(crate) fn offer(&mut self, peers: &Arc<Peers>, asked: Asked) -> Result<(), Asked> {
-        if query(&asked.0).is_none() {
+        if query(&asked.0, Term(0)).is_none() {
             return Err(asked);
         }
         let is_broken = self.is_broken.load(Ordering::Relaxed);
@@ -62,13 +62,19 @@ impl Link {
             let (sender, queue) = mpsc::channel(queue_max);
             (self.queue, self.opened) = (sender, Instant::now());
             let (chunks, body) = mpsc::channel(queue_max);
-            let outcomes = stream::once(connect(peers.clone(), self.leader, body))
-                .flat_map(stream::iter)
-                .flatten();
+            let takes_terms = Arc::new(AtomicBool::new(false));
+            let response = connect(peers.clone(), self.leader, body, takes_terms.clone());
+            let outcomes = stream::once(response).flat_map(stream::iter).flatten();
+            let raft = peers.vetting().status.raft.clone();
+            let term = move || match takes_terms.load(Ordering::Relaxed) {
+                true => raft.term(),
+                false => Term(0),
+            };
             tokio::spawn(exchange(
                 queue,
                 chunks,
                 outcomes.boxed(),
+                term,
                 self.is_broken.clone(),
             ));
         }
@@ -84,6 +90,7 @@ async fn connect(
     peers: Arc<Peers>,
     leader: MemberId,
     mut chunks: mpsc::Receiver<Bytes>,
+    takes_terms: Arc<AtomicBool>,
 ) -> Option<impl Stream<Item = (u64, Outcome)>> {
     let (shared, remote) = (peers.shared(), peers.remote(leader)?);
     let (url, timeout) = (remote.url()?, shared.dial_timeout);
@@ -101,6 +108,8 @@ async fn connect(
         .ok()?;
     let response = connection.send_request(request.map(|_| StreamBody::new(frames)));
     let response = tokio::time::timeout(timeout, response).await.ok()?.ok()?;
+    let is_capable = handshake::has_capability(response.headers(), TAKES_TERMS);
+    takes_terms.store(is_capable, Ordering::Relaxed);
     let is_accepted = response.status() == StatusCode::OK;
     is_accepted.then(|| {
         wire::read(
@@ -112,13 +121,17 @@ async fn connect(
 }
 
 /// Runs one connection. When it ends, the callers without a result ask again.
+///
+/// `term` is this member's present term, or 0 unless the leader is known to take one. A leader may answer a query with
+/// a term without a round. That result counts only if this member is still in the term, and so has elected no other.
 async fn exchange(
     mut queue: mpsc::Receiver<Asked>,
     chunks: mpsc::Sender<Bytes>,
     mut outcomes: impl Stream<Item = (u64, Outcome)> + Unpin,
+    term: impl Fn() -> Term,
     is_broken: Arc<AtomicBool>,
 ) {
-    let (mut sent, mut batch) = (BTreeMap::<u64, Asked>::new(), Vec::new());
+    let (mut sent, mut batch) = (BTreeMap::<u64, (Asked, Term)>::new(), Vec::new());
     let (mut tag, mut idle_pings, mut is_heard) = (0, 0, false);
     let mut pings = tokio::time::interval(PING_INTERVAL);
     pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -129,15 +142,17 @@ async fn exchange(
                 let Some((tag, outcome)) = outcome else { break };
                 is_heard = true;
                 is_broken.store(false, Ordering::Relaxed);
-                if let Some(asked) = sent.remove(&tag) {
-                    reply(asked, outcome);
+                if let Some((asked, named)) = sent.remove(&tag) {
+                    let counts = named == Term(0) || named == term();
+                    reply(asked, if counts { outcome } else { Outcome::Retry });
                 }
                 continue;
             }
             _ = queue.recv_many(&mut batch, BATCH_MAX) => for asked in batch.drain(..) {
                 (tag, idle_pings) = (tag + 1, 0);
-                records.extend(query(&asked.0).map(|it| it.encode(tag)));
-                sent.insert(tag, asked);
+                let named = term();
+                records.extend(query(&asked.0, named).map(|it| it.encode(tag)));
+                sent.insert(tag, (asked, named));
             },
             _ = pings.tick() => {
                 idle_pings += 1;
@@ -151,17 +166,20 @@ async fn exchange(
     }
     is_broken.store(!is_heard, Ordering::Relaxed);
     queue.close();
-    sent.into_values().for_each(|it| reply(it, Outcome::Retry));
+    sent.into_values()
+        .for_each(|it| reply(it.0, Outcome::Retry));
     while let Some(asked) = queue.recv().await {
         reply(asked, Outcome::Retry);
     }
 }
 
 /// None for a promotion, and for a lease's keys. Those may take megabytes, which would delay renewals.
-fn query(question: &LeaderQuestion) -> Option<Query> {
+fn query(question: &LeaderQuestion, term: Term) -> Option<Query> {
     match *question {
-        LeaderQuestion::Renew { lease, .. } => Some(Query::Renew(lease)),
-        LeaderQuestion::TimeToLive { lease, keys, .. } if !keys => Some(Query::TimeToLive(lease)),
+        LeaderQuestion::Renew { lease, .. } => Some(Query::Renew(lease, term)),
+        LeaderQuestion::TimeToLive { lease, keys, .. } if !keys => {
+            Some(Query::TimeToLive(lease, term))
+        }
         _ => None,
     }
 }
@@ -201,7 +219,9 @@ mod tests {
         let ((ask, queue), (chunks, mut body)) = (mpsc::channel(8), mpsc::channel(8));
         let (leader, mut outcomes) = mpsc::channel(8);
         let outcomes = stream::poll_fn(move |task| outcomes.poll_recv(task));
-        tokio::spawn(exchange(queue, chunks, outcomes, Arc::default()));
+        let (enter_term, term) = tokio::sync::watch::channel(Term(4));
+        let term = move || *term.borrow();
+        tokio::spawn(exchange(queue, chunks, outcomes, term, Arc::default()));
         assert_eq!(body.recv().await.unwrap()[..], Query::Ping.encode(0));
         let renew = || {
             let ((reply, pending), lease) = (Reply::channel(), LeaseId(9));
@@ -210,7 +230,7 @@ mod tests {
                 .unwrap();
             pending
         };
-        let record = |tag| Query::Renew(LeaseId(9)).encode(tag);
+        let record = |tag| Query::Renew(LeaseId(9), Term(4)).encode(tag);
         let (mut first, second) = (renew(), renew());
         assert_eq!(body.recv().await.unwrap(), [1, 2].map(record).concat());
         let third = renew();
@@ -227,6 +247,16 @@ mod tests {
             (third.await, second.await, first.now()),
             (Ok(Ok(5)), Ok(Ok(0)), None)
         );
+
+        // A later term voids each kind of result.
+        let (fourth, fifth) = (renew(), renew());
+        assert_eq!(body.recv().await.unwrap(), [4, 5].map(record).concat());
+        enter_term.send(Term(5)).unwrap();
+        for outcome in [(4, found), (5, Outcome::NotFound)] {
+            leader.try_send(outcome).unwrap();
+        }
+        let repeated = Ok(Err(EtcdError::NotLeader));
+        assert_eq!([fourth.await, fifth.await], [repeated.clone(), repeated]);
         drop(leader);
         assert_eq!(first.await, Ok(Err(EtcdError::NotLeader)));
         assert_eq!(places.available_permits(), 3);

@@ -17,11 +17,16 @@ use http::{HeaderValue, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use rusd_api::Api;
+use rusd_messages::raft::Asker;
+use rusd_messages::{MemberId, Term};
+use rusd_proto::Incarnation;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use wire::{Outcome, Query};
 
 pub(super) const PATH: &str = "/rusd/leases";
+/// The capability of a leader that takes a term in a query.
+const TAKES_TERMS: &str = "lease-terms";
 /// The records of one chunk.
 const BATCH_MAX: usize = 256;
 /// The leader closes a link without queries or pings.
@@ -30,7 +35,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Answers the queries of a follower. At its bound, it stops reading them. It takes none after `is_admitted` fails.
 pub(super) fn serve(
     api: Arc<Api>,
-    remote: &Remote,
+    (remote, process): (&Remote, Option<Incarnation>),
     is_admitted: impl Fn() -> bool + Send + 'static,
     body: impl RequestBody,
 ) -> Response<PeerBody> {
@@ -41,9 +46,10 @@ pub(super) fn serve(
         .lock()
         .unwrap_or_else(PoisonError::into_inner) = Some(end);
     let renewals_max = api.context().budget.clients.renewals;
+    let sender = process.map(|it| (remote.id, it));
     let frames = wire::read(body, SILENCE_MAX, Query::decode)
         .take_while(move |_| std::future::ready(is_admitted()))
-        .map(move |(tag, query)| answer(api.clone(), tag, query))
+        .map(move |(tag, query)| answer(api.clone(), sender, tag, query))
         .buffer_unordered(renewals_max)
         .ready_chunks(BATCH_MAX)
         .map(|records| Ok(Frame::data(records.concat().into())))
@@ -55,18 +61,37 @@ pub(super) fn serve(
     response
 }
 
-async fn answer(api: Arc<Api>, tag: u64, query: Query) -> wire::Record {
+async fn answer(
+    api: Arc<Api>,
+    sender: Option<(MemberId, Incarnation)>,
+    tag: u64,
+    query: Query,
+) -> wire::Record {
+    // No leader has term 0, so such a query gets a round.
+    let asker = |term: Term| {
+        sender.map(|(member, process)| Asker {
+            member,
+            process,
+            term,
+        })
+    };
+    let context = api.context();
     let outcome = match query {
         Query::Ping => Ok(Outcome::NotFound),
-        Query::Renew(lease) => api.context().renew_here(lease).await.map(|ttl| match ttl {
-            0 => Outcome::NotFound,
-            _ => Outcome::Found {
-                ttl,
-                granted_ttl: ttl,
-            },
-        }),
-        Query::TimeToLive(lease) => {
-            let found = api.context().time_to_live_here(lease, false).await;
+        Query::Renew(lease, term) => {
+            context
+                .renew_here(lease, asker(term))
+                .await
+                .map(|ttl| match ttl {
+                    0 => Outcome::NotFound,
+                    _ => Outcome::Found {
+                        ttl,
+                        granted_ttl: ttl,
+                    },
+                })
+        }
+        Query::TimeToLive(lease, term) => {
+            let found = context.time_to_live_here(lease, false, asker(term)).await;
             found.map(|it| {
                 it.map_or(Outcome::NotFound, |it| Outcome::Found {
                     ttl: it.ttl,

@@ -4,19 +4,19 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::stream::{self, Stream};
 use http_body::Body;
 use http_body_util::BodyExt;
-use rusd_messages::LeaseId;
+use rusd_messages::{LeaseId, Term};
 use std::time::Duration;
 
 const RECORD_BYTES: usize = 25;
 
 pub(super) type Record = [u8; RECORD_BYTES];
 
-/// From the follower.
+/// From the follower. It promises to use the result only in the term that it names, unless that is 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Query {
     Ping,
-    Renew(LeaseId),
-    TimeToLive(LeaseId),
+    Renew(LeaseId, Term),
+    TimeToLive(LeaseId, Term),
 }
 
 /// From the leader, with the tag of its query.
@@ -35,16 +35,17 @@ impl Query {
     pub(super) fn encode(self, tag: u64) -> Record {
         match self {
             Self::Ping => record(0, tag, [0, 0]),
-            Self::Renew(lease) => record(1, tag, [lease.0, 0]),
-            Self::TimeToLive(lease) => record(2, tag, [lease.0, 0]),
+            Self::Renew(lease, term) => record(1, tag, [lease.0, term.0.cast_signed()]),
+            Self::TimeToLive(lease, term) => record(2, tag, [lease.0, term.0.cast_signed()]),
         }
     }
 
     pub(super) fn decode(kind: u8, numbers: [i64; 2]) -> Option<Self> {
+        let term = Term(u64::try_from(numbers[1]).ok()?);
         match (kind, numbers) {
             (0, [0, 0]) => Some(Self::Ping),
-            (1, [lease, 0]) => Some(Self::Renew(LeaseId(lease))),
-            (2, [lease, 0]) => Some(Self::TimeToLive(LeaseId(lease))),
+            (1, [lease, _]) => Some(Self::Renew(LeaseId(lease), term)),
+            (2, [lease, _]) => Some(Self::TimeToLive(LeaseId(lease), term)),
             _ => None,
         }
     }
@@ -121,16 +122,22 @@ mod tests {
 
     #[test]
     fn a_record_has_the_documented_layout() {
-        let expected = [&[1][..], &[0, 0, 0, 0, 0, 0, 1, 2], &[255; 8], &[0; 8]].concat();
-        assert_eq!(Query::Renew(LeaseId(-1)).encode(258)[..], expected);
+        let expected = [
+            &[1][..],
+            &[0, 0, 0, 0, 0, 0, 1, 2],
+            &[255; 8],
+            &[0, 0, 0, 0, 0, 0, 0, 7],
+        ]
+        .concat();
+        assert_eq!(Query::Renew(LeaseId(-1), Term(7)).encode(258)[..], expected);
     }
 
     #[tokio::test(start_paused = true)]
     async fn records_are_read_from_chunks_of_any_size() {
         let queries = [
             (0, Query::Ping),
-            (1, Query::Renew(LeaseId(i64::MIN))),
-            (u64::MAX, Query::TimeToLive(LeaseId(7))),
+            (1, Query::Renew(LeaseId(i64::MIN), Term(0))),
+            (u64::MAX, Query::TimeToLive(LeaseId(7), Term(1 << 62))),
         ];
         let outcomes = [
             (3, Outcome::Retry),
@@ -155,7 +162,7 @@ mod tests {
     async fn nothing_is_read_from_or_after_an_invalid_or_partial_record() {
         let good = record(1, 1, [0, 0]);
         let unknown = (3..=u8::MAX).map(|kind| record(kind, 2, [0, 0]));
-        let invalid = unknown.chain([record(0, 2, [1, 0]), record(1, 2, [0, 1])]);
+        let invalid = unknown.chain([record(0, 2, [1, 0]), record(1, 2, [0, -1])]);
         let partial = (0..RECORD_BYTES).map(|length| [&good, &good[..length]].concat());
         for bytes in invalid.map(|bad| [good, bad, good].concat()).chain(partial) {
             assert_eq!(all(&bytes, 7, Query::decode).await.len(), 1);

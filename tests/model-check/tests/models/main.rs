@@ -4,6 +4,7 @@ mod admission;
 mod check;
 mod early_apply;
 mod follower_read;
+mod forwarded_renewal;
 mod log;
 mod peer_keys;
 mod raft;

@@ -14,6 +14,7 @@ pub(crate) enum Violation {
     LostWrite,
     AppliedTwice,
     StaleRead,
+    DeposedRenewal,
     StoredAheadOfLog,
 }
 

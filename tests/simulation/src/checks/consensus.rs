@@ -39,6 +39,11 @@ impl Consensus {
         self.leaders.values().next_back().copied()
     }
 
+    /// The last term that has had a leader.
+    pub(crate) fn newest_term(&self) -> Term {
+        self.leaders.keys().next_back().copied().unwrap_or_default()
+    }
+
     /// Whether a member was elected in this term, or a later one.
     pub fn has_led_since(&self, term: Term, member: MemberId) -> bool {
         self.leaders

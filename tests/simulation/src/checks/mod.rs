@@ -335,12 +335,9 @@ impl Checks {
         self.known = self.known.max(place);
     }
 
-    /// A member renews a lease for an owner who asked when `known` was known.
-    pub fn renews(&self, member: MemberId, known: u64) {
-        let term = self.log[..known as usize].last().map(|entry| entry.term);
-        let leads = self
-            .consensus
-            .has_led_since(term.unwrap_or_default(), member);
+    /// A member renews a lease for an owner who asked after the leader of `term` was elected.
+    pub fn renews(&self, member: MemberId, term: Term) {
+        let leads = self.consensus.has_led_since(term, member);
         assert!(leads, "{member} renews a lease, and was deposed before");
     }
 

@@ -11,7 +11,11 @@ use crate::host::Host;
 use crate::member::Process;
 use crate::member::api::{Ask, Read};
 use crate::network::number;
+use crate::planted::Planted;
 use requests::Requests;
+use rusd_messages::raft::Asker;
+use rusd_messages::{MemberId, Term};
+use std::collections::BTreeMap;
 use streams::Streams;
 
 /// The time between two actions, on average.
@@ -22,6 +26,8 @@ const PAUSE_MS: u64 = 70;
 pub struct Clients {
     requests: Requests,
     pub streams: Streams,
+    /// The leader and the term in each member's last forwarded query.
+    leaders: BTreeMap<MemberId, (MemberId, Term)>,
 }
 
 impl Clients {
@@ -52,14 +58,12 @@ impl Clients {
             42..56 => return use_register(host),
             56..70 => Ask::Read(Read::Range(Requests::range(host))),
             70..86 => {
-                return ask_leader(
-                    process,
-                    Read::KeepAlive(self.requests.held_lease(host)),
-                    host,
-                );
+                let lease = self.requests.held_lease(host);
+                Ask::Read(Read::KeepAlive(lease, self.forward(process, host)))
             }
             86..88 => {
-                return ask_leader(process, Read::TimeToLive(self.requests.lease(host)), host);
+                let lease = self.requests.lease(host);
+                Ask::Read(Read::TimeToLive(lease, self.forward(process, host)))
             }
             88 => Ask::Hash,
             89 => Ask::Defragment,
@@ -67,20 +71,32 @@ impl Clients {
         };
         host.ask(ask, None);
     }
+
+    /// A member passes a question on to whom it takes for the leader. Some come to a member that does not lead by then.
+    /// The leader's answer is checked even if the follower would drop it.
+    fn forward(&mut self, process: &Process, host: &mut Host) -> Option<Asker> {
+        let (member, raft) = (process.identity.member, &process.status.raft);
+        let now = (raft.leader()?, raft.term());
+        let known = self.leaders.entry(member).or_insert(now);
+        if !host.has(Planted::RenewalInFormerTerm) || host.random.percent(10) {
+            *known = now;
+        }
+        let (leader, term) = *known;
+        if !host.random.percent(60) || leader == member {
+            return None;
+        }
+        host.member = number(leader);
+        host.tally.count("lease queries forwarded");
+        Some(Asker {
+            member,
+            process: process.identity.incarnation,
+            term,
+        })
+    }
 }
 
 fn use_register(host: &mut Host) {
     if let Some((ask, place)) = host.registers.begin(host.now_us(), &mut host.random) {
         host.ask(ask, Some(place));
     }
-}
-
-/// A member passes a question on to whom it takes for the leader. Some come to a member that does not lead by then.
-fn ask_leader(process: &Process, question: Read, host: &mut Host) {
-    if let Some(leader) = process.status.raft.leader()
-        && host.random.percent(60)
-    {
-        host.member = number(leader);
-    }
-    host.ask(Ask::Read(question), None);
 }

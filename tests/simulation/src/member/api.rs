@@ -8,7 +8,7 @@ use crate::network::{self, Party};
 use crate::planted::Planted;
 use rusd_messages::lease::{KeepAlive, Remaining, TimeToLive};
 use rusd_messages::live_leases::InPlace;
-use rusd_messages::raft::{ProposeChange, ReadIndex};
+use rusd_messages::raft::{Asker, ProposeChange, ReadIndex, UrgentReadIndex};
 use rusd_messages::{Index, LeaseId, MemberId, Pending, RequestId, Term};
 use rusd_proto::conf_change::ConfChange;
 use rusd_proto::etcdserverpb::{InternalRaftRequest, RangeRequest};
@@ -31,8 +31,9 @@ pub enum Ask {
 #[derive(Clone, Debug)]
 pub enum Read {
     Range(RangeRequest),
-    KeepAlive(LeaseId),
-    TimeToLive(LeaseId),
+    /// With the follower that has forwarded it.
+    KeepAlive(LeaseId, Option<Asker>),
+    TimeToLive(LeaseId, Option<Asker>),
     /// With this password.
     Login(&'static str),
     /// The member's own read, which finds an index by which its start was committed.
@@ -44,6 +45,8 @@ pub enum Read {
 pub struct Caller {
     /// The newest entry that any client knew of then.
     pub known: u64,
+    /// The newest term with a leader then.
+    pub elected: Term,
     /// Its place in the history of the registers, if it has one.
     pub operation: Option<usize>,
 }
@@ -135,6 +138,7 @@ impl Process {
     pub(super) fn note_joined(&mut self, host: &mut Host) {
         let caller = Caller {
             known: host.checks.known(),
+            elected: host.checks.consensus.newest_term(),
             operation: None,
         };
         self.asked(Ask::Read(Read::Joined), caller, host);
@@ -143,8 +147,9 @@ impl Process {
     fn confirm(&self, read: Read, host: &mut Host) -> Stage {
         let Some(index) = self.lease_index(host) else {
             let message = |reply| match read {
-                Read::KeepAlive(_) | Read::TimeToLive(_) => {
-                    Message::UrgentReadIndex(ReadIndex { reply })
+                Read::KeepAlive(_, asker) | Read::TimeToLive(_, asker) => {
+                    let read = ReadIndex { reply };
+                    Message::UrgentReadIndex(UrgentReadIndex { read, asker })
                 }
                 _ => Message::ReadIndex(ReadIndex { reply }),
             };
@@ -255,6 +260,13 @@ impl Process {
         let at_ms = self.clock.shows_ms(call.asked_us);
         let leads = self.status.raft.leader() == Some(self.identity.member)
             && self.status.raft.term() == call.term;
+        // "Not found" is an answer too.
+        if let Read::KeepAlive(..) | Read::TimeToLive(..) = read
+            && leads
+        {
+            host.checks
+                .renews(network::id(host.member), call.caller.elected);
+        }
         match *read {
             Read::Range(ref request) => self.range(request, call.caller, host),
             Read::Joined => rusd_messages::Writer::of(&self.status.joined)
@@ -263,7 +275,7 @@ impl Process {
                 return Some(Stage::LoggingIn(password, auth::log_in(password, host)));
             }
             _ if !leads && !host.has(Planted::RenewalByDeposedLeader) => {}
-            Read::KeepAlive(id) => match self.live_leases.renew(id, at_ms) {
+            Read::KeepAlive(id, _) => match self.live_leases.renew(id, at_ms) {
                 InPlace::Renewed(ttl_s) => {
                     self.lease.deadlines.renewed(id.0, at_ms);
                     renewed(id, ttl_s, call, host);
@@ -277,7 +289,7 @@ impl Process {
                     ));
                 }
             },
-            Read::TimeToLive(id) => {
+            Read::TimeToLive(id, _) => {
                 let message = |reply| Message::TimeToLive(TimeToLive { id, at_ms, reply });
                 return Some(Stage::Asking(host.call(Party::Api, Party::Lease, message)));
             }
@@ -302,7 +314,7 @@ fn renewed(lease: LeaseId, ttl_s: i64, call: Call, host: &mut Host) {
     host.note(format_args!("lease {} is renewed", lease.0));
     host.tally.count("renewals");
     host.checks
-        .renews(network::id(host.member), call.caller.known);
+        .renews(network::id(host.member), call.caller.elected);
     host.checks
         .leases
         .lasts(lease.0, ttl_s, call.asked_us, call.caller.known);

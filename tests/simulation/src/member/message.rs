@@ -60,7 +60,7 @@ pub enum Message {
     Successors(Vec<MemberId>),
     Propose(Propose),
     ReadIndex(ReadIndex),
-    UrgentReadIndex(ReadIndex),
+    UrgentReadIndex(rusd_messages::raft::UrgentReadIndex),
     LogPersisted(ReadyNumber),
     Credits(Applied),
     ConfApplied(ConfApplied),

@@ -144,6 +144,8 @@ impl Process {
     pub(super) fn drive_raft(&mut self, disks: &Disks, host: &mut Host) {
         self.raft.driving = false;
         let mut effects = Vec::new();
+        let now_us = self.clock.shows_us(host.now_us());
+        self.raft.core.time_reads(|| now_us);
         self.raft.core.drive(&mut effects);
         if let Some(counts) = self.raft.unasked.take() {
             assert!(effects.is_empty(), "Raft would sleep through {effects:?}");

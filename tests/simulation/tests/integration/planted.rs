@@ -24,6 +24,7 @@ fn seeds(bug: Planted) -> impl Iterator<Item = u64> {
         LoginMissesPasswordChange => 16,
         DisarmNeverFinished => 23,
         RefusedChangeComesBack => 25,
+        RenewalInFormerTerm => 29,
         CheckThatNeverEnds | SkippedEvent => 37,
         RepeatedReadContext => 43,
         ExitWithoutQuorum => 45,
@@ -175,6 +176,11 @@ fn a_refused_change_that_comes_back() {
 #[test]
 fn a_revocation_by_a_deposed_leader() {
     is_found(RevocationByDeposedLeader, &["outlived its term"]);
+}
+
+#[test]
+fn a_renewal_that_a_follower_confirms_in_a_former_term() {
+    is_found(RenewalInFormerTerm, &["was deposed before", "us early"]);
 }
 
 #[test]

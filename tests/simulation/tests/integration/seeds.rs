@@ -52,6 +52,7 @@ const HAPPENS: &[&str] = &[
     "installs finished by a start",
     "keys compared",
     "lease reads",
+    "lease queries forwarded",
     "leases expired",
     "logins",
     "logins refused",
