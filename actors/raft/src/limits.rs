@@ -58,10 +58,10 @@ pub(crate) const AFTER_PERSIST_MAX: usize = 1_024;
 /// Reads that may wait for a ReadIndex round.
 pub(crate) const READS_WAITING_MAX: usize = 65_536;
 
-/// Rounds that a member has in flight for other reads. A read then waits an eighth of a round trip for its round.
-pub(crate) const READ_ROUNDS_OWN_MAX: u64 = 8;
+/// Rounds that a member starts in one round trip for plain reads. Fewer than twice as many are in flight.
+pub(crate) const READ_ROUNDS_PER_TRIP_MAX: u64 = 8;
 
-/// The distance that pays for one more round in flight. It bounds overlapping rounds to 2,000 a second.
+/// The distance that pays for one more round in each round trip. It bounds overlapping rounds to 2,000 a second.
 pub(crate) const READ_ROUND_SPACING_US: u64 = 500;
 
 /// Rounds that a leader has in flight for urgent reads. Further reads share the next free one.
@@ -122,7 +122,7 @@ pub(crate) const TERM_MAX: u64 = 1 << 62;
 /// See [`TERM_MAX`].
 pub(crate) const INDEX_MAX: u64 = 1 << 62;
 
-/// Read rounds that a leader has in flight: its own, and `READ_ROUNDS_OWN_MAX` for each of 120 other members.
+/// Read rounds that a leader has in flight: its own urgent ones, and the plain ones of 64 other members.
 pub(crate) const READ_ROUNDS_MAX: usize = 1_024;
 
 /// What another member may call a read round; etcd needs 8 bytes, this program 24.

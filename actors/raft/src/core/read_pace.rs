@@ -1,13 +1,13 @@
 //! When a read round may start while earlier ones are in flight.
 //!
-//! An overlap saves a read up to one round trip, and costs the messages of one more round. So the number of rounds in
-//! flight follows the distance, which is the shortest recent round trip. A queue does not lengthen that, so members on
-//! one network keep to one round, also under a flood.
+//! An overlap saves a read up to one round trip, and costs the messages of one more round. So the rounds in each
+//! round trip follow the distance, which is the shortest recent round trip. A queue does not lengthen that, so members
+//! on one network keep to one round, also under a flood.
 //!
 //! The rounds are spread over the round trip by a token bucket. It needs no timer: a read that finds it empty starts
 //! with the next read or the next response.
 
-use crate::limits::{READ_ROUND_SPACING_US, READ_ROUNDS_OWN_MAX};
+use crate::limits::{READ_ROUND_SPACING_US, READ_ROUNDS_PER_TRIP_MAX};
 
 /// How long the shortest round trip counts as the distance.
 const DISTANCE_LASTS_US: u64 = 10_000_000;
@@ -26,9 +26,14 @@ pub(super) struct ReadPace {
 }
 
 impl ReadPace {
-    /// How many rounds may be in flight.
+    /// The bucket's size, and the tokens that it gets in a round trip.
+    fn rounds_per_trip(&self) -> u64 {
+        (self.distance_us / READ_ROUND_SPACING_US).clamp(1, READ_ROUNDS_PER_TRIP_MAX)
+    }
+
+    /// How many rounds may be in flight. A lower bound would refill the bucket after a burst, and so repeat the burst.
     pub(super) fn rounds_max(&self) -> u64 {
-        (self.distance_us / READ_ROUND_SPACING_US).clamp(1, READ_ROUNDS_OWN_MAX)
+        2 * self.rounds_per_trip() - 1
     }
 
     /// Call it for a new leader.
@@ -45,8 +50,8 @@ impl ReadPace {
 
     pub(super) fn sent(&mut self, attempt: u64) {
         self.timed.get_or_insert((attempt, self.now_us));
-        let full_us = self.now_us.saturating_sub(self.round_trip_us);
-        let spacing_us = self.round_trip_us / self.rounds_max();
+        let spacing_us = self.round_trip_us / self.rounds_per_trip();
+        let full_us = self.now_us.saturating_sub(self.round_trip_us - spacing_us);
         self.next_us = self.next_us.clamp(full_us, self.now_us) + spacing_us;
     }
 
