@@ -154,8 +154,9 @@ impl Job {
         let mut slow = SlowRange::since(started, slow_after, request);
         let size = (list.listing.unread_records(), list.encoded_bytes());
         let read = tokio::select! {
-            read = self.read_all(list, &mut slow) => read,
+            biased;
             () = self.sender.closed() => return,
+            read = self.read_all(list, &mut slow) => read,
         };
         slow.end_with(|| read.as_ref().map(|()| size));
         if let Err(error) = read {
