@@ -73,7 +73,6 @@ const HAPPENS: &[&str] = &[
     "renewals",
     "snapshots given up",
     "stalls",
-    "starts refused after an install",
     "starts refused by the initial check",
     "step-downs without a successor",
     "tokens accepted",
@@ -109,6 +108,12 @@ fn every_promise_is_kept_with_two_wiped_members() {
 fn every_promise_is_kept_after_a_restart_with_assume_no_copy() {
     let likely = (23_107..100_000).filter(|seed| has_a_fragile_quorum(*seed));
     assert!(happens("restarts with --assume-no-copy", likely));
+}
+
+/// This is rare too.
+#[test]
+fn every_promise_is_kept_after_a_start_that_an_install_has_spoiled() {
+    assert!(happens("starts refused after an install", 173..10_000));
 }
 
 /// Runs seeds until one has the event.
