@@ -6,9 +6,13 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint, value_parser};
 use std::ffi::OsString;
+use std::io::{IsTerminal, stderr, stdin};
 use std::time::Duration;
 
 const FORMATS: [&str; 3] = ["table", "simple", "json"];
+/// The commands that only etcdctl has.
+const OF_ETCDCTL: &str = "alarm auth check compaction defrag diagnosis downgrade elect endpoint lease lock make-mirror \
+    member move-leader role txn user";
 const NOTES: &str = "\
 Each connection flag and --write-out can be set by etcdctl's environment variable, such as ETCDCTL_ENDPOINTS.
 A flag overrides its variable.
@@ -28,12 +32,13 @@ fn file(name: &'static str, help: &'static str) -> Arg {
 #[rustfmt::skip]
 fn global_flags() -> [Arg; 10] {
     [
-        flag("endpoints", "URLS", "Client URLs of one or more members, separated by commas")
+        flag("endpoints", "URLS",
+            "Client URLs of one or more members, separated by commas. A Unix socket is unix://PATH")
             .action(ArgAction::Append).default_value("127.0.0.1:2379"),
         file("cacert", "CA certificates that verify the members. The default is the system's"),
         file("cert", "Client certificate"),
         file("key", "Private key for --cert"),
-        flag("user", "NAME[:PASSWORD]", "User to log in as"),
+        flag("user", "NAME[:PASSWORD]", "User to log in as. A terminal is asked for a missing password"),
         flag("password", "PASSWORD", "Password for --user, which is then only a name").allow_hyphen_values(true),
         flag("insecure-skip-tls-verify", "BOOL", "Accept any server certificate")
             .num_args(0..=1).require_equals(true).default_missing_value("true"),
@@ -47,6 +52,19 @@ fn global_flags() -> [Arg; 10] {
 /// Whether the value of the flag `name` must not be shown.
 pub fn is_secret(name: &str) -> bool {
     ["user", "password"].contains(&name)
+}
+
+/// Names the program that has the unknown command `word`.
+fn elsewhere(word: &str, line: &[String]) -> Option<String> {
+    if ["restore", "status"].contains(&word) && line.iter().any(|it| it == "snapshot") {
+        return Some(format!(
+            "this command works on a file: run `rusdutl snapshot {word}`"
+        ));
+    }
+    let is_known = OF_ETCDCTL.split(' ').any(|it| it == word);
+    is_known.then(|| {
+        format!("rusdctl has no such command: run `etcdctl {word}`, which works with rusd")
+    })
 }
 
 /// Parses a command line, which begins with the program. An error quotes no secret.
@@ -65,6 +83,9 @@ pub fn parse(words: &[OsString]) -> clap::error::Result<ArgMatches> {
                 ErrorKind::UnknownArgument,
                 "the word after --user or --password and its value is not a command: put a value with spaces in quotes",
             ),
+            Some(ContextValue::String(word)) if error.kind() == ErrorKind::InvalidSubcommand => {
+                elsewhere(word, &shown).map_or(error, |text| command().error(ErrorKind::InvalidSubcommand, text))
+            }
             _ => error,
         }
     })
@@ -84,13 +105,15 @@ pub fn command() -> Command {
         .value_parser(value_parser!(clap_complete::Shell));
     Command::new("rusdctl")
         .version(env!("CARGO_PKG_VERSION"))
-        .about("Inspects running rusd and etcd clusters")
+        .about(env!("CARGO_PKG_DESCRIPTION"))
         .after_help(NOTES)
         .subcommand_required(true)
         .arg_required_else_help(true)
         .args_override_self(true)
         .args(global_flags())
+        .subcommands(crate::keys::commands())
         .subcommands([
+            crate::snapshot::command(),
             Command::new("doctor")
                 .about(
                     "Checks every member, and reports which can be restarted now. Changes nothing",
@@ -125,6 +148,8 @@ pub struct Settings {
     pub identity: Option<(String, String)>,
     /// The name and the password.
     pub user: Option<(String, String)>,
+    /// Whether the password comes from the prompt.
+    pub is_password_typed: bool,
     pub skip_verify: bool,
     pub dial_timeout: Duration,
     pub command_timeout: Duration,
@@ -186,24 +211,38 @@ impl Settings {
         let tls = cacert.is_some() || identity.is_some() || skip_verify;
         let urls = |list: &str| {
             list.split(',')
-                .map(|url| Url::parse(url.trim(), tls))
+                .map(|url| Url::endpoint(url.trim(), tls))
                 .collect()
         };
         let is_json = |format: &str| match FORMATS.contains(&format) {
             true => Ok(format == "json"),
             false => Err(format!("{format:?} is not a format: use table or json")),
         };
+        let (user, password) = (sources.text("user")?, sources.text("password")?);
+        let is_password_typed = password.is_none()
+            && user.as_ref().is_some_and(|it| !it.contains(':'))
+            && (stdin().is_terminal() || stderr().is_terminal());
         Ok(Self {
             endpoints: sources.required("endpoints", urls)?,
             cacert,
             identity,
-            user: credentials(sources.text("user")?, sources.text("password")?)?,
             skip_verify,
             dial_timeout: sources.required("dial-timeout", duration)?,
             command_timeout: sources.required("command-timeout", duration)?,
             json: sources.required("write-out", is_json)?,
+            is_password_typed,
+            user: match is_password_typed {
+                true => user.zip(Some(ask_password("Password: ")?)),
+                false => credentials(user, password)?,
+            },
         })
     }
+}
+
+/// Reads from the terminal itself, without an echo. Standard input stays free for data.
+pub fn ask_password(prompt: &str) -> Result<String> {
+    rpassword::prompt_password(prompt)
+        .map_err(|error| format!("cannot ask for the password: {error}. Set ETCDCTL_PASSWORD"))
 }
 
 fn credentials(user: Option<String>, password: Option<String>) -> Result<Option<(String, String)>> {
@@ -220,7 +259,7 @@ fn credentials(user: Option<String>, password: Option<String>) -> Result<Option<
     }
 }
 
-fn boolean(text: &str) -> Result<bool> {
+pub fn boolean(text: &str) -> Result<bool> {
     match text.to_ascii_lowercase().as_str() {
         "1" | "t" | "true" => Ok(true),
         "0" | "f" | "false" => Ok(false),
@@ -272,7 +311,7 @@ mod tests {
         for (name, value) in [
             ("ETCDCTL_DIAL_TIMEOUT", "5"),
             ("ETCDCTL_COMMAND_TIMEOUT", "-1s"),
-            ("ETCDCTL_ENDPOINTS", "unix://a:1"),
+            ("ETCDCTL_ENDPOINTS", "unix://"),
             ("ETCDCTL_ENDPOINTS", "a:99999"),
             ("ETCDCTL_WRITE_OUT", "fields"),
             ("ETCDCTL_INSECURE_SKIP_TLS_VERIFY", "maybe"),

@@ -2,9 +2,11 @@
 
 mod endpoints;
 mod kv;
+mod watch;
 
 pub use endpoints::{Contact, Given, MEMBERS_MAX, URLS_MAX};
 pub use kv::is_too_large;
+pub use watch::{Event, Watch, decode_event};
 
 use crate::Result;
 use crate::cli::Settings;
@@ -20,7 +22,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint};
@@ -28,6 +30,9 @@ use tonic::{Request, Response, Status};
 use tower::ServiceExt;
 
 const BODY_BYTES_MAX: usize = 16 << 20;
+/// The HTTP/2 windows. A stream moves one window in a round trip, which is 280 MB/s at 30 ms.
+const STREAM_WINDOW_BYTES: u32 = 8 << 20;
+const CONNECTION_WINDOW_BYTES: u32 = 20 << 20;
 const READ_ATTEMPTS: usize = 3;
 /// How often, and at what interval, a new token is presented to a member that has not applied the login yet.
 const TOKEN_ATTEMPTS: usize = 20;
@@ -40,9 +45,29 @@ pub struct Url {
     /// An IPv6 address keeps its brackets.
     host: String,
     port: u16,
+    /// The path of a Unix socket. `host` is then only the name in the server's certificate.
+    socket: Option<String>,
 }
 
 impl Url {
+    /// One of `--endpoints`. Only these can be Unix sockets: a path that a member advertises is on its own host.
+    pub fn endpoint(text: &str, default_tls: bool) -> Result<Self> {
+        let Some((scheme @ ("unix" | "unixs"), rest)) = text.split_once(':') else {
+            return Self::parse(text, default_tls);
+        };
+        let path = rest.strip_prefix("//").unwrap_or(rest);
+        if path.is_empty() {
+            return Err(format!("{text:?} names no socket: use {scheme}://PATH"));
+        }
+        let name = path.rsplit('/').next().and_then(|it| it.split_once(':'));
+        Ok(Self {
+            tls: scheme == "unixs",
+            host: name.map_or("localhost", |it| it.0).into(),
+            port: 0,
+            socket: Some(path.into()),
+        })
+    }
+
     /// `default_tls` applies to an address without a scheme.
     pub fn parse(text: &str, default_tls: bool) -> Result<Self> {
         // What stands before an `@` is a login.
@@ -62,18 +87,25 @@ impl Url {
             tls,
             host: host.into(),
             port,
+            socket: None,
         })
     }
 
     pub fn authority(&self) -> String {
-        format!("{}:{}", self.host, self.port)
+        match self.socket {
+            Some(_) => "localhost".into(),
+            None => format!("{}:{}", self.host, self.port),
+        }
     }
 }
 
 impl fmt::Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = if self.tls { "https" } else { "http" };
-        write!(f, "{scheme}://{}", self.authority())
+        let secure = if self.tls { "s" } else { "" };
+        match &self.socket {
+            Some(path) => write!(f, "unix{secure}://{path}"),
+            None => write!(f, "http{secure}://{}", self.authority()),
+        }
     }
 }
 
@@ -83,7 +115,14 @@ pub fn cause(error: &(dyn Error + 'static)) -> String {
     chain.last().unwrap_or(error).to_string()
 }
 
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+/// The text of a failed call.
+pub fn reason(status: Status) -> String {
+    status
+        .source()
+        .map_or_else(|| status.message().into(), cause)
+}
+
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 async fn open(
@@ -93,13 +132,19 @@ async fn open(
     presented: Presented,
 ) -> Result<TokioIo<Box<dyn Stream>>> {
     let host = url.host.trim_matches(['[', ']']);
-    let tcp = TcpStream::connect((host, url.port)).await;
-    let tcp = tcp.map_err(|error| error.to_string())?;
-    tcp.set_nodelay(true).map_err(|error| error.to_string())?;
+    let connect = async {
+        if let Some(path) = &url.socket {
+            return Ok(Box::new(UnixStream::connect(path).await?) as Box<dyn Stream>);
+        }
+        let tcp = TcpStream::connect((host, url.port)).await?;
+        tcp.set_nodelay(true)?;
+        std::io::Result::Ok(Box::new(tcp))
+    };
+    let socket = connect.await.map_err(|error| error.to_string())?;
     if !url.tls {
-        return Ok(TokioIo::new(Box::new(tcp)));
+        return Ok(TokioIo::new(socket));
     }
-    let stream = tls.connect(host, tcp, purpose, presented).await?;
+    let stream = tls.connect(host, socket, purpose, presented).await?;
     Ok(TokioIo::new(Box::new(stream)))
 }
 
@@ -148,7 +193,8 @@ impl Client {
         timeout(self.dial_timeout, attempt).await.map_err(expired)?
     }
 
-    async fn wait<T>(&self, response: impl Future<Output = Result<T>>) -> Result<T> {
+    /// Applies `--command-timeout`.
+    pub async fn wait<T>(&self, response: impl Future<Output = Result<T>>) -> Result<T> {
         let expired = |_| {
             format!(
                 "no response within {:?} (--command-timeout)",
@@ -164,11 +210,6 @@ impl Client {
         &self,
         call: impl Future<Output = std::result::Result<Response<T>, Status>>,
     ) -> Result<T> {
-        let reason = |status: Status| {
-            status
-                .source()
-                .map_or_else(|| status.message().into(), cause)
-        };
         self.wait(async { call.await.map(Response::into_inner).map_err(reason) })
             .await
     }
@@ -190,6 +231,9 @@ impl Client {
         // TLS is below what tonic sees.
         let endpoint = Endpoint::from_shared(format!("http://{}", url.authority()));
         let endpoint = endpoint.map_err(|error| cause(&error))?;
+        let endpoint = endpoint
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
         let connect = endpoint.connect_with_connector(connector);
         let explain =
             |error: tonic::transport::Error| self.tls.explain_failure(&presented, cause(&error));

@@ -32,6 +32,10 @@ pub async fn run(settings: &Settings, args: &ArgMatches) -> Result<String> {
         Some((name, password)) if name == ROOT && !password.is_empty() => password,
         _ => return Err("root needs a password: set --user=root and ETCDCTL_PASSWORD".into()),
     };
+    // A typing error would lock everybody out.
+    if settings.is_password_typed && crate::cli::ask_password("Password again: ")? != *password {
+        return Err("the passwords differ. Nothing was changed".into());
+    }
     let timeout: Duration = *args.get_one("timeout").ok_or("--timeout is missing")?;
     let client = Client::new(settings)?;
     let mut last_error = "no response".to_owned();

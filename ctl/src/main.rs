@@ -17,13 +17,19 @@ mod bench;
 mod chart;
 mod cli;
 mod client;
+mod cluster;
 mod console;
 mod doctor;
 mod enable_auth;
+mod keys;
+mod output;
+mod partial_file;
 mod policy;
 mod recovery;
 mod resize;
 mod rollback;
+mod scan;
+mod snapshot;
 mod text;
 mod tls;
 mod top;
@@ -41,6 +47,8 @@ type Result<T> = std::result::Result<T, String>;
 
 /// The exit status of a command that could not run. clap uses it too.
 const USAGE_ERROR: u8 = 2;
+/// What a shell reports for a program that SIGPIPE has ended.
+const CLOSED_PIPE: u8 = 141;
 
 fn main() -> ExitCode {
     #[allow(unsafe_code)]
@@ -49,16 +57,27 @@ fn main() -> ExitCode {
         rusd_command_line::hide_secrets(cli::is_secret);
     }
     let matches = cli::parse(rusd_command_line::original()).unwrap_or_else(|error| error.exit());
-    run(&matches).unwrap_or_else(|error| {
-        eprintln!("Error: {}", text::printable(&error));
-        ExitCode::from(USAGE_ERROR)
-    })
+    run(&matches).unwrap_or_else(|error| fail(&error).into())
+}
+
+/// Reports an error, and returns the exit status.
+fn fail(error: &str) -> u8 {
+    if error == output::CLOSED {
+        return CLOSED_PIPE;
+    }
+    eprintln!("Error: {}", text::printable(error));
+    USAGE_ERROR
 }
 
 fn run(matches: &ArgMatches) -> Result<ExitCode> {
     let mut output = Vec::new();
     let mut status = ExitCode::SUCCESS;
     match matches.subcommand() {
+        Some(("put", args)) => keys::put::run(args)?,
+        Some(("get", args)) => keys::get::run(args)?,
+        Some(("del", args)) => keys::del::run(args)?,
+        Some(("watch", args)) => keys::watch::run(args)?,
+        Some(("snapshot", args)) => output = snapshot::run(args)?.into(),
         Some(("doctor", args)) => {
             let settings = cli::Settings::new(args, |name| std::env::var_os(name))?;
             let (report, cluster) = doctor::run(&settings, args.get_flag("skip-hash"))?;

@@ -2,6 +2,7 @@
 
 use crate::Result;
 use crate::cli::Settings;
+use crate::client::Stream;
 use rusd_x509::{Authorities, Certificate, ServerVerifier};
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::CryptoProvider;
@@ -13,7 +14,6 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
@@ -135,17 +135,19 @@ impl Tls {
     }
 
     /// Runs the handshake with `host`.
-    pub async fn connect(
+    pub async fn connect<S: Stream>(
         &self,
         host: &str,
-        tcp: TcpStream,
+        socket: S,
         purpose: Purpose,
         presented: Presented,
-    ) -> Result<TlsStream<TcpStream>> {
+    ) -> Result<TlsStream<S>> {
         // rustls cannot send a name such as `etcd.1`, and sends no name for an address. The verifier checks `host`.
         let sent = ServerName::try_from(host.to_owned())
             .unwrap_or_else(|_| ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into()));
-        let handshake = self.connector(host, purpose, presented)?.connect(sent, tcp);
+        let handshake = self
+            .connector(host, purpose, presented)?
+            .connect(sent, socket);
         handshake.await.map_err(|error| explain(&error))
     }
 

@@ -5,8 +5,9 @@
 
 use crate::cli::Settings;
 use crate::client::is_too_large;
+use crate::cluster::Cluster;
 use crate::recovery::kubernetes::{PodRisk, pod_risk};
-use crate::recovery::{self, Cluster, flag, switch};
+use crate::recovery::{self, flag, switch};
 use crate::{Result, text};
 use clap::{ArgGroup, ArgMatches, Command};
 use futures_util::future::join_all;

@@ -90,6 +90,7 @@ impl Kubernetes {
             cacert: Some(format!("{ACCOUNT}/ca.crt")),
             identity: None,
             user: None,
+            is_password_typed: false,
             skip_verify: false,
             dial_timeout: TIMEOUT,
             command_timeout: TIMEOUT,

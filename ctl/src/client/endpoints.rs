@@ -6,11 +6,13 @@ use crate::cli::Settings;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use rusd_proto::etcdserverpb as pb;
+use std::time::Duration;
 use tokio::time::timeout;
 
 /// Bounds on the connections that a member list can cause.
 pub const MEMBERS_MAX: usize = 64;
 pub const URLS_MAX: usize = 8;
+const PING_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A connection, and the member at its other end.
 #[derive(Clone)]
@@ -105,6 +107,25 @@ impl Client {
             biased;
             outcome = work => Ok(outcome),
             reason = self.silence(to, has_others) => Err(reason),
+        }
+    }
+
+    /// For a response that may take any time. Fails once the member leaves a ping unanswered.
+    pub async fn while_alive<T>(
+        &self,
+        to: &Connection,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let pings = async {
+            loop {
+                tokio::time::sleep(PING_INTERVAL).await;
+                self.ping(to).await?;
+            }
+        };
+        tokio::select! {
+            biased;
+            outcome = work => outcome,
+            failure = pings => failure,
         }
     }
 

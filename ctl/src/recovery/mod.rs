@@ -1,9 +1,6 @@
-//! What `undelete` and `rollback` share: their flags, the replay of an archive, the connection and the question.
+//! What `undelete` and `rollback` share: their flags, the replay of an archive and the question.
 
-mod cluster;
 pub mod kubernetes;
-
-pub use cluster::Cluster;
 
 use crate::Result;
 use crate::cli::Settings;

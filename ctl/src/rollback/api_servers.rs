@@ -3,8 +3,9 @@
 //! A *root* is the `--etcd-prefix` of an API server, with a trailing slash.
 
 use super::file::Entry;
-use super::scan::Scan;
-use crate::recovery::{Cluster, kubernetes};
+use crate::cluster::Cluster;
+use crate::recovery::kubernetes;
+use crate::scan::Scan;
 use crate::{Result, text};
 use bytes::Bytes;
 use rusd_proto::mvccpb::KeyValue;

@@ -1,8 +1,8 @@
 //! Compares the whole prefix with a plan file, at one revision.
 
 use super::file::{Entry, PlanFile};
-use super::scan::{Scan, current, is_compacted};
-use crate::recovery::Cluster;
+use crate::cluster::Cluster;
+use crate::scan::{Scan, current, is_compacted};
 use crate::{Result, text};
 use rusd_proto::mvccpb::KeyValue;
 use serde::Serialize;

@@ -13,12 +13,12 @@ mod compare;
 mod file;
 mod plan;
 mod report;
-mod scan;
 mod write;
 
 use crate::cli::Settings;
-use crate::recovery::{self, Cluster, file_flag, switch};
-use crate::{Result, text};
+use crate::cluster::Cluster;
+use crate::recovery::{self, file_flag, switch};
+use crate::{Result, scan, text};
 use api_servers::Guard;
 use clap::parser::ValueSource;
 use clap::{ArgGroup, ArgMatches, Command};

@@ -1,9 +1,9 @@
 //! Makes the entries of a plan, by a merge of the old keys with the current ones.
 
 use super::file::{Entry, Header};
-use super::scan::{Scan, is_compacted};
 use crate::Result;
-use crate::recovery::Cluster;
+use crate::cluster::Cluster;
+use crate::scan::{Scan, is_compacted};
 use rusd_backup_archive::{KeyRange, Restored};
 use rusd_proto::mvccpb::KeyValue;
 

@@ -5,9 +5,10 @@
 
 use super::api_servers::Guard;
 use super::file::{Entry, PlanFile};
-use super::scan::current;
 use crate::client::{Client, Connection, is_too_large};
-use crate::recovery::{Cluster, kubernetes};
+use crate::cluster::Cluster;
+use crate::recovery::kubernetes;
+use crate::scan::current;
 use crate::{Result, text};
 use bytes::Bytes;
 use futures_util::future::join_all;

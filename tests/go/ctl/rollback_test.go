@@ -81,9 +81,7 @@ func (c tenants) has(want ...string) {
 // run gives the arguments of rusdctl to a shell, and checks the exit status and parts of the output.
 func (c tenants) run(line string, status int, parts ...string) string {
 	c.t.Helper()
-	cmd := exec.CommandContext(c.Ctx, "bash", "-c", `exec "$0" `+line, h.RusdctlBin())
-	cmd.Dir = c.dir
-	cmd.Env = append(h.CleanEnv(), "ETCDCTL_ENDPOINTS="+c.server.Addr, "ETCDCTL_DIAL_TIMEOUT=1m", "ETCDCTL_COMMAND_TIMEOUT=1m")
+	cmd := c.shell(h.RusdctlBin(), `exec "$0" `+line)
 	out, _ := cmd.CombinedOutput()
 	if cmd.ProcessState.ExitCode() != status {
 		c.t.Fatalf("%s: %v, not %d\n%s", line, cmd.ProcessState, status, out)
