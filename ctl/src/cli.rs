@@ -113,6 +113,7 @@ pub fn command() -> Command {
         .args(global_flags())
         .subcommands(crate::keys::commands())
         .subcommands([
+            crate::log::command(),
             crate::snapshot::command(),
             Command::new("doctor")
                 .about(

@@ -22,6 +22,7 @@ mod console;
 mod doctor;
 mod enable_auth;
 mod keys;
+mod log;
 mod output;
 mod partial_file;
 mod policy;
@@ -77,6 +78,7 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
         Some(("get", args)) => keys::get::run(args)?,
         Some(("del", args)) => keys::del::run(args)?,
         Some(("watch", args)) => keys::watch::run(args)?,
+        Some(("log", args)) => log::run(args)?,
         Some(("snapshot", args)) => output = snapshot::run(args)?.into(),
         Some(("doctor", args)) => {
             let settings = cli::Settings::new(args, |name| std::env::var_os(name))?;

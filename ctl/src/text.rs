@@ -12,3 +12,14 @@ pub fn value_text(value: &[u8]) -> String {
     }
     text
 }
+
+/// The bytes, if they are UTF-8 without control characters other than tabs and line endings.
+pub fn as_text(bytes: &[u8]) -> Option<&str> {
+    // Without a branch for each byte, the compiler vectorizes the loop.
+    let is_control =
+        |byte: u8| (byte < b' ') & !matches!(byte, b'\t' | b'\n' | b'\r') | (byte == 0x7f);
+    let has_control = bytes
+        .iter()
+        .fold(false, |found, byte| found | is_control(*byte));
+    str::from_utf8(bytes).ok().filter(|_| !has_control)
+}

@@ -442,6 +442,7 @@ const ROOMS: &[Room] = &[
             "rustls",
             "serde",
             "serde_json",
+            "similar",
             "subtle",
             "tempfile",
             "terminal_size",
