@@ -114,6 +114,8 @@ pub fn command() -> Command {
         .subcommands(crate::keys::commands())
         .subcommands([
             crate::log::command(),
+            crate::transfer::export::command(),
+            crate::transfer::import::command(),
             crate::snapshot::command(),
             Command::new("doctor")
                 .about(

@@ -28,12 +28,14 @@ mod partial_file;
 mod policy;
 mod recovery;
 mod resize;
+mod restore;
 mod rollback;
 mod scan;
 mod snapshot;
 mod text;
 mod tls;
 mod top;
+mod transfer;
 mod undelete;
 mod usage;
 
@@ -79,9 +81,11 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
         Some(("del", args)) => keys::del::run(args)?,
         Some(("watch", args)) => keys::watch::run(args)?,
         Some(("log", args)) => log::run(args)?,
+        Some(("export", args)) => transfer::export::run(args)?,
+        Some(("import", args)) => status = transfer::import::run(args)?,
         Some(("snapshot", args)) => output = snapshot::run(args)?.into(),
         Some(("doctor", args)) => {
-            let settings = cli::Settings::new(args, |name| std::env::var_os(name))?;
+            let settings = cli::Settings::of(args)?;
             let (report, cluster) = doctor::run(&settings, args.get_flag("skip-hash"))?;
             let lists_ok = args.get_flag("all") || !stdout().is_terminal();
             output = match settings.json {
@@ -100,12 +104,9 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
         Some(("enable-auth", args)) => {
             output = block_on(enable_auth::run(&cli::Settings::of(args)?, args))?.into()
         }
-        Some(("console", args)) => {
-            let settings = cli::Settings::new(args, |name| std::env::var_os(name))?;
-            match console::run(settings, args)? {}
-        }
+        Some(("console", args)) => match console::run(cli::Settings::of(args)?, args)? {},
         Some(("undelete", args)) => {
-            let settings = cli::Settings::new(args, |name| std::env::var_os(name))?;
+            let settings = cli::Settings::of(args)?;
             (output, status) = undelete::run(&settings, args)?;
         }
         Some(("rollback", args)) => (output, status) = rollback::run(args)?,

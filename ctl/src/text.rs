@@ -17,7 +17,7 @@ pub fn value_text(value: &[u8]) -> String {
 pub fn as_text(bytes: &[u8]) -> Option<&str> {
     // Without a branch for each byte, the compiler vectorizes the loop.
     let is_control =
-        |byte: u8| (byte < b' ') & !matches!(byte, b'\t' | b'\n' | b'\r') | (byte == 0x7f);
+        |byte: u8| ((byte < b' ') & !matches!(byte, b'\t' | b'\n' | b'\r')) | (byte == 0x7f);
     let has_control = bytes
         .iter()
         .fold(false, |found, byte| found | is_control(*byte));

@@ -130,24 +130,60 @@ impl Client {
         mod_revision: i64,
         write: request_op::Request,
     ) -> Result<bool> {
-        let request = pb::TxnRequest {
-            compare: vec![pb::Compare {
+        self.if_all_unchanged(to, [(key, mod_revision, write)])
+            .await
+    }
+
+    /// Writes all keys in one revision, if each still has the modification revision beside it.
+    pub async fn put_all_if_unchanged(
+        &self,
+        to: &Connection,
+        puts: &[(pb::PutRequest, i64)],
+    ) -> Result<bool> {
+        let write = |(put, revision): &(pb::PutRequest, i64)| {
+            (
+                put.key.clone(),
+                *revision,
+                request_op::Request::RequestPut(put.clone()),
+            )
+        };
+        self.if_all_unchanged(to, puts.iter().map(write)).await
+    }
+
+    async fn if_all_unchanged(
+        &self,
+        to: &Connection,
+        writes: impl IntoIterator<Item = (Bytes, i64, request_op::Request)>,
+    ) -> Result<bool> {
+        let mut request = pb::TxnRequest::default();
+        for (key, mod_revision, write) in writes {
+            request.compare.push(pb::Compare {
                 result: CompareResult::Equal as i32,
                 target: CompareTarget::Mod as i32,
                 key,
                 target_union: Some(TargetUnion::ModRevision(mod_revision)),
                 ..pb::Compare::default()
-            }],
-            success: vec![pb::RequestOp {
+            });
+            request.success.push(pb::RequestOp {
                 request: Some(write),
-            }],
-            failure: Vec::new(),
-        };
-        let txn = async || {
-            self.call(KvClient::new(to.channel.clone()).txn(self.request(request.clone())))
+            });
+        }
+        Ok(self.txn_within(to, request, usize::MAX).await?.succeeded)
+    }
+
+    /// A response over `bytes_max` is not received. Its error [`is_too_large`].
+    pub async fn txn_within(
+        &self,
+        to: &Connection,
+        request: pb::TxnRequest,
+        bytes_max: usize,
+    ) -> Result<pb::TxnResponse> {
+        let client = KvClient::new(to.channel.clone()).max_decoding_message_size(bytes_max);
+        within_rate_limit(async || {
+            self.call(client.clone().txn(self.request(request.clone())))
                 .await
-        };
-        Ok(within_rate_limit(txn).await?.succeeded)
+        })
+        .await
     }
 
     /// For a value of any size. The comparison makes a transaction larger than the put that once wrote the value.

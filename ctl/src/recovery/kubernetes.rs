@@ -1,4 +1,4 @@
-//! What `undelete` and `rollback` need to know about the objects that Kubernetes stores.
+//! What `undelete`, `rollback` and `import` need to know about the objects that Kubernetes stores.
 
 use crate::text;
 use rusd_console::decode::{Decoded, decode};
@@ -22,6 +22,12 @@ pub enum PodRisk {
     /// The two values differ in the UID or the node.
     Replaced,
     Undecodable,
+}
+
+/// Whether an API server has probably stored this. A custom resource is plain JSON, so only its key can tell.
+pub fn is_object(key: &[u8], value: &[u8]) -> bool {
+    let starts: [&[u8]; 3] = [b"k8s\0", b"k8s:enc:", COMPRESSED];
+    key.starts_with(b"/registry/") || starts.iter().any(|it| value.starts_with(it))
 }
 
 /// The namespace in a key of the form `ROOT/RESOURCE/NAMESPACE/NAME`.

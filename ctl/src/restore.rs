@@ -1,0 +1,414 @@
+//! What `undelete` and `import` share: it compares saved keys with the cluster, and writes those that the plan selects.
+//!
+//! Each write is conditional on the key being as it was when the plan was made. The plan has no keys or values, so
+//! each phase reads the source again.
+
+use crate::client::{Client, Connection, is_too_large};
+use crate::cluster::Cluster;
+use crate::recovery::kubernetes::{PodRisk, pod_risk};
+use crate::recovery::switch;
+use crate::{Result, scan};
+use clap::{Arg, ArgMatches};
+use futures_util::future::join_all;
+use rusd_proto::etcdserverpb::{self as pb, request_op, response_op};
+use rusd_proto::mvccpb::KeyValue;
+use serde::Serialize;
+use std::collections::btree_map::{BTreeMap, Entry};
+
+/// A batch is in flight at once, with one request for each of its groups of keys.
+const BATCH_GROUPS: usize = 64;
+const BATCH_BYTES: usize = 4 << 20;
+const GROUP_BYTES: usize = 256 << 10;
+/// The default of `--max-txn-ops`.
+pub const GROUP_KEYS_MAX: usize = 128;
+/// The current values of a group can be far larger than the saved ones. Such a response is dropped unread.
+const RESPONSE_BYTES_MAX: usize = 2 << 20;
+
+pub fn overwrite_args() -> [Arg; 2] {
+    [
+        switch(
+            "overwrite",
+            "Also write keys that exist now with another value",
+        ),
+        switch(
+            "overwrite-pods",
+            "Also overwrite a pod whose UID or node would change, or that cannot be decoded",
+        )
+        .requires("overwrite"),
+    ]
+}
+
+/// What happens to a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Action {
+    Create,
+    Overwrite,
+    SkipExists,
+    SkipLeaseGone,
+    SkipPodReplaced,
+    SkipPodUndecodable,
+    /// Another client has written the key, or its lease has expired, since the plan was made.
+    SkipChanged,
+}
+
+#[derive(Clone, Copy, Serialize)]
+pub struct Step {
+    pub action: Action,
+    /// Whether the key's lease is gone.
+    lease_gone: bool,
+    /// Whether the key has the saved value already.
+    #[serde(skip)]
+    pub is_equal: bool,
+    /// The key's modification revision in the cluster; 0 if it is absent.
+    #[serde(skip)]
+    mod_revision: i64,
+}
+
+impl Step {
+    pub fn writes(&self) -> bool {
+        matches!(self.action, Action::Create | Action::Overwrite)
+    }
+
+    pub fn line(&self, key: &str) -> String {
+        let action = match (self.action, self.lease_gone) {
+            (Action::Create, false) => "create",
+            (Action::Create, true) => "create without its lease",
+            (Action::Overwrite, false) => "overwrite",
+            (Action::Overwrite, true) => "overwrite without its lease",
+            (Action::SkipExists, _) => "skip, exists",
+            (Action::SkipLeaseGone, _) => "skip, its lease is gone",
+            (Action::SkipPodReplaced, _) => "skip, other UID or node",
+            (Action::SkipPodUndecodable, _) => "skip, cannot decode the pod",
+            (Action::SkipChanged, _) => "skip, changed meanwhile",
+        };
+        format!("{action:<28}{key}\n")
+    }
+}
+
+/// A line about the pods that were skipped, if any.
+pub fn pod_advice(steps: &[Step]) -> String {
+    let is_pod = |it: &&Step| {
+        matches!(
+            it.action,
+            Action::SkipPodReplaced | Action::SkipPodUndecodable
+        )
+    };
+    match steps.iter().filter(is_pod).count() {
+        0 => String::new(),
+        pods => format!(
+            "Skipped pods: {pods}. A change of a pod's UID or node can crash kube-scheduler. \
+             --overwrite-pods writes them anyway.\n"
+        ),
+    }
+}
+
+pub fn key_name(kv: &KeyValue) -> String {
+    kv.key.escape_ascii().to_string()
+}
+
+pub type Visitor<'a> = &'a mut dyn FnMut(KeyValue) -> Result<()>;
+
+pub struct Restore<'a> {
+    /// Visits distinct keys, in the same order each time.
+    source: &'a dyn Fn(Visitor) -> Result<()>,
+    overwrites: bool,
+    overwrites_pods: bool,
+    /// Without the current values, no key is known to be equal.
+    pub reads_values: bool,
+    /// Whether a key whose lease is gone is written without it.
+    pub detaches: bool,
+    /// The most keys of one transaction, which then share a revision.
+    pub group_keys: usize,
+}
+
+/// Whether a smaller transaction may succeed.
+fn is_over_a_limit(error: &str) -> bool {
+    is_too_large(error) || error.contains("too many operations")
+}
+
+fn split<'a, T>(part: &'a [T], pending: &mut Vec<&'a [T]>) {
+    let (first, second) = part.split_at(part.len() / 2);
+    pending.extend([second, first]);
+}
+
+/// The cluster's ID, and a response for each key.
+async fn read_part(
+    client: &Client,
+    to: &Connection,
+    part: &[KeyValue],
+    keys_only: bool,
+) -> Result<(u64, Vec<pb::RangeResponse>)> {
+    let read = |kv: &KeyValue| pb::RangeRequest {
+        key: kv.key.clone(),
+        keys_only,
+        ..pb::RangeRequest::default()
+    };
+    if let [kv] = part {
+        let response = client.range(to, read(kv)).await?;
+        return Ok((
+            response.header.unwrap_or_default().cluster_id,
+            vec![response],
+        ));
+    }
+    let operation = |kv| pb::RequestOp {
+        request: Some(request_op::Request::RequestRange(read(kv))),
+    };
+    let request = pb::TxnRequest {
+        success: part.iter().map(operation).collect(),
+        ..pb::TxnRequest::default()
+    };
+    let response = client.txn_within(to, request, RESPONSE_BYTES_MAX).await?;
+    let ranges = Vec::from_iter(response.responses.into_iter().filter_map(
+        |it| match it.response? {
+            response_op::Response::ResponseRange(range) => Some(range),
+            _ => None,
+        },
+    ));
+    match ranges.len() == part.len() {
+        true => Ok((response.header.unwrap_or_default().cluster_id, ranges)),
+        false => Err("the member has not answered each read of a transaction".into()),
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Outcome {
+    Written,
+    /// It is equal if an interrupted run's write has arrived late.
+    Changed {
+        is_equal: bool,
+    },
+}
+
+async fn write_key(
+    client: &Client,
+    to: &Connection,
+    put: &pb::PutRequest,
+    revision: i64,
+) -> Result<Outcome> {
+    match client.put_any_if_unchanged(to, put.clone(), revision).await {
+        Ok(true) => return Ok(Outcome::Written),
+        Err(error) if !error.contains("requested lease not found") => return Err(error),
+        _ => {}
+    }
+    let read = pb::RangeRequest {
+        key: put.key.clone(),
+        ..pb::RangeRequest::default()
+    };
+    let live = client
+        .range(to, read)
+        .await?
+        .kvs
+        .pop()
+        .map(scan::decode)
+        .transpose()?;
+    Ok(Outcome::Changed {
+        is_equal: live.is_some_and(|it| it.value == put.value),
+    })
+}
+
+/// The outcome for each key. A transaction that fails is split, until the keys that cause it are alone.
+async fn write_group(
+    client: &Client,
+    to: &Connection,
+    puts: &[(pb::PutRequest, i64)],
+) -> Vec<Result<Outcome>> {
+    let (mut outcomes, mut pending) = (Vec::new(), vec![puts]);
+    while let Some(part) = pending.pop() {
+        let outcome = match part {
+            [] => continue,
+            [(put, revision)] => write_key(client, to, put, *revision).await,
+            _ => match client.put_all_if_unchanged(to, part).await {
+                Ok(true) => Ok(Outcome::Written),
+                Err(error) if !is_over_a_limit(&error) => Err(error),
+                _ => {
+                    split(part, &mut pending);
+                    continue;
+                }
+            },
+        };
+        // Any other error would also meet the remaining keys.
+        if outcome.as_ref().is_err_and(|it| !is_too_large(it)) {
+            outcomes.resize(puts.len(), outcome);
+            break;
+        }
+        outcomes.resize(outcomes.len() + part.len(), outcome);
+    }
+    outcomes
+}
+
+impl<'a> Restore<'a> {
+    /// `args` has the flags of [`overwrite_args`].
+    pub fn new(args: &ArgMatches, source: &'a dyn Fn(Visitor) -> Result<()>) -> Self {
+        Self {
+            source,
+            overwrites: args.get_flag("overwrite"),
+            overwrites_pods: args.get_flag("overwrite-pods"),
+            reads_values: args.get_flag("overwrite"),
+            detaches: false,
+            group_keys: 1,
+        }
+    }
+
+    fn step(&self, saved: &KeyValue, live: Option<&KeyValue>, lease_gone: bool) -> Step {
+        let is_equal = self.reads_values && live.is_some_and(|it| it.value == saved.value);
+        let action = match live {
+            Some(_) if !self.overwrites || is_equal => Action::SkipExists,
+            _ if lease_gone && !self.detaches => Action::SkipLeaseGone,
+            Some(_) if self.overwrites_pods => Action::Overwrite,
+            Some(live) => match pod_risk(&live.key, [&live.value, &saved.value]) {
+                Some(PodRisk::Replaced) => Action::SkipPodReplaced,
+                Some(PodRisk::Undecodable) => Action::SkipPodUndecodable,
+                None => Action::Overwrite,
+            },
+            None => Action::Create,
+        };
+        Step {
+            action,
+            lease_gone,
+            is_equal,
+            mod_revision: live.map_or(0, |it| it.mod_revision),
+        }
+    }
+
+    fn in_batches(&self, mut visit: impl FnMut(&[Vec<KeyValue>]) -> Result<()>) -> Result<()> {
+        let (mut batch, mut batch_bytes, mut group_bytes) = (Vec::<Vec<KeyValue>>::new(), 0, 0);
+        (self.source)(&mut |kv| {
+            let bytes = kv.key.len() + kv.value.len();
+            if batch
+                .last()
+                .is_none_or(|it| it.len() == self.group_keys || group_bytes + bytes > GROUP_BYTES)
+            {
+                if batch.len() == BATCH_GROUPS || batch_bytes >= BATCH_BYTES {
+                    visit(&std::mem::take(&mut batch))?;
+                    batch_bytes = 0;
+                }
+                batch.push(Vec::new());
+                group_bytes = 0;
+            }
+            (batch_bytes, group_bytes) = (batch_bytes + bytes, group_bytes + bytes);
+            if let Some(group) = batch.last_mut() {
+                group.push(kv);
+            }
+            Ok(())
+        })?;
+        visit(&batch)
+    }
+
+    /// The cluster's ID, and the steps. `leases` says which of the group's leases exist.
+    async fn plan_group(
+        &self,
+        client: &Client,
+        to: &Connection,
+        group: &[KeyValue],
+        leases: &BTreeMap<i64, bool>,
+    ) -> Result<(u64, Vec<Step>)> {
+        let (mut cluster_id, mut steps, mut pending) = (0, Vec::new(), vec![group]);
+        while let Some(part) = pending.pop() {
+            let responses;
+            (cluster_id, responses) = match read_part(client, to, part, !self.reads_values).await {
+                Ok(read) => read,
+                Err(error) if part.len() > 1 && is_over_a_limit(&error) => {
+                    split(part, &mut pending);
+                    continue;
+                }
+                Err(error) => {
+                    return Err(format!("cannot read {:.1000}: {error}", key_name(&part[0])));
+                }
+            };
+            for (saved, mut response) in part.iter().zip(responses) {
+                let live = response.kvs.pop().map(scan::decode).transpose()?;
+                steps.push(self.step(
+                    saved,
+                    live.as_ref(),
+                    leases.get(&saved.lease) == Some(&false),
+                ));
+            }
+        }
+        Ok((cluster_id, steps))
+    }
+
+    /// A step for each key of the source, and the cluster's ID if there is a key.
+    pub fn plan(&self, cluster: &mut Cluster) -> Result<(Vec<Step>, Option<u64>)> {
+        cluster.log_in()?;
+        let (mut steps, mut leases, mut cluster_id) =
+            (Vec::new(), BTreeMap::from([(0, true)]), None);
+        self.in_batches(|batch| {
+            cluster.report_progress("compared", steps.len())?;
+            cluster.run(async |client, to| {
+                for kv in batch.iter().flatten() {
+                    if let Entry::Vacant(unknown) = leases.entry(kv.lease) {
+                        unknown.insert(client.lease_exists(to, kv.lease).await?);
+                    }
+                }
+                for planned in join_all(
+                    batch
+                        .iter()
+                        .map(|it| self.plan_group(client, to, it, &leases)),
+                )
+                .await
+                {
+                    let (id, of_group) = planned?;
+                    cluster_id = Some(id);
+                    steps.extend(of_group);
+                }
+                Ok(())
+            })
+        })?;
+        Ok((steps, cluster_id))
+    }
+
+    /// Returns the number of keys that were written. The step of a key that has changed becomes `SkipChanged`.
+    pub fn write(&self, cluster: &mut Cluster, steps: &mut [Step]) -> Result<usize> {
+        cluster.log_in()?;
+        let (mut steps, mut written, mut too_large) = (steps.iter_mut(), 0, Vec::new());
+        let result = self.in_batches(|batch| {
+            cluster.report_progress("wrote", written)?;
+            let (mut groups, mut pending) = (Vec::new(), Vec::new());
+            for group in batch {
+                let mut puts = Vec::new();
+                for (kv, step) in group
+                    .iter()
+                    .zip(steps.by_ref())
+                    .filter(|(_, step)| step.writes())
+                {
+                    let put = pb::PutRequest {
+                        key: kv.key.clone(),
+                        value: kv.value.clone(),
+                        lease: if step.lease_gone { 0 } else { kv.lease },
+                        ..pb::PutRequest::default()
+                    };
+                    puts.push((put, step.mod_revision));
+                    pending.push((kv, step));
+                }
+                groups.push(puts);
+            }
+            let outcomes = cluster.run(async |client, to| {
+                join_all(groups.iter().map(|puts| write_group(client, to, puts))).await
+            });
+            let mut result = Ok(());
+            for ((kv, step), outcome) in pending.into_iter().zip(outcomes.into_iter().flatten()) {
+                match outcome {
+                    Ok(Outcome::Written) => written += 1,
+                    Ok(Outcome::Changed { is_equal }) => {
+                        (step.action, step.is_equal) = (Action::SkipChanged, is_equal)
+                    }
+                    Err(error) if is_too_large(&error) => too_large.push(key_name(kv)),
+                    Err(error) if result.is_ok() => {
+                        result = Err(format!("cannot write {}: {error}", key_name(kv)))
+                    }
+                    Err(_) => {}
+                }
+            }
+            result
+        });
+        let result = result.and_then(|()| match too_large.first() {
+            Some(first) => Err(format!(
+                "{} values are too large for this cluster, such as that of {first}: raise its --max-request-bytes",
+                too_large.len()
+            )),
+            None => Ok(written),
+        });
+        result.map_err(|error| format!("{error}. {written} keys were written"))
+    }
+}

@@ -1,0 +1,250 @@
+//! `rusdctl import`: checks the whole file, compares it with the cluster, and only then writes.
+
+use super::file::Export;
+use crate::cli::Settings;
+use crate::cluster::Cluster;
+use crate::keys::bytes;
+use crate::output::Output;
+use crate::recovery::{flag, kubernetes, switch};
+use crate::restore::{self, Action, Restore, Step, Visitor};
+use crate::{Result, text};
+use bytes::Bytes;
+use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
+use rusd_proto::mvccpb::KeyValue;
+use rusd_proto::shell;
+use serde::Serialize;
+use std::collections::HashSet;
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use tokio::signal::unix::{SignalKind, signal};
+
+const NOTES: &str = "\
+It deletes no key. After an interruption, repeat it.
+The exit status is 0 if each key has the file's value or this is a dry run, 1 if some differ, and 2 for an error.";
+const HOW_TO_CONTINUE: &str = "Repeat the command to write the rest";
+
+#[rustfmt::skip]
+pub fn command() -> Command {
+    Command::new("import")
+        .about("Writes the keys of an export into the cluster")
+        .after_help(NOTES)
+        .args([
+            Arg::new("FILE").required(true).value_parser(value_parser!(PathBuf)).value_hint(ValueHint::FilePath)
+                .help("The export, or - for standard input"),
+            flag("to-prefix", "PREFIX", "Replace the export's prefix with this").value_parser(value_parser!(OsString)),
+            switch("allow-no-slash", "Accept a --to-prefix that drops or adds a trailing slash").requires("to-prefix"),
+            switch("include-leased", "Also write the keys that had a lease. They get none, and never expire"),
+            switch("dry-run", "Print the plan and change nothing"),
+        ])
+        .args(restore::overwrite_args())
+}
+
+/// The keys of the file as they are to be written.
+struct Source {
+    export: Export,
+    to_prefix: Option<Bytes>,
+    includes_leased: bool,
+}
+
+/// What the check of a file has found.
+#[derive(Default)]
+struct Survey {
+    leased: usize,
+    has_kubernetes_objects: bool,
+}
+
+impl Source {
+    fn open(args: &ArgMatches) -> Result<Self> {
+        let export = Export::open(args.get_one::<PathBuf>("FILE").ok_or("FILE is missing")?)?;
+        let (from, to_prefix) = (&export.prefix, bytes(args, "to-prefix"));
+        if let Some(to) = to_prefix
+            .as_ref()
+            .filter(|it| !it.is_empty() && !from.is_empty())
+            && to.ends_with(b"/") != from.ends_with(b"/")
+            && !args.get_flag("allow-no-slash")
+        {
+            return Err(format!(
+                "only one of the export's prefix {} and --to-prefix={} ends with a slash: \
+                 correct the flag, or give --allow-no-slash",
+                shell::word(from),
+                shell::word(to)
+            ));
+        }
+        Ok(Self {
+            export,
+            to_prefix,
+            includes_leased: args.get_flag("include-leased"),
+        })
+    }
+
+    /// None if the key is skipped.
+    fn translate(&self, mut kv: KeyValue) -> Result<Option<KeyValue>> {
+        if let Some(to) = &self.to_prefix {
+            let outside = || {
+                format!(
+                    "the key is outside the export's prefix {}",
+                    shell::word(&self.export.prefix)
+                )
+            };
+            kv.key = [
+                to,
+                kv.key
+                    .strip_prefix(&self.export.prefix[..])
+                    .ok_or_else(outside)?,
+            ]
+            .concat()
+            .into();
+        }
+        if kv.key.is_empty() {
+            return Err("the key would be empty".into());
+        }
+        // In another cluster, the lease's ID could be that of an unrelated lease.
+        Ok((std::mem::take(&mut kv.lease) == 0 || self.includes_leased).then_some(kv))
+    }
+
+    fn read(&self, visit: Visitor) -> Result<()> {
+        self.export.read(|kv| self.translate(kv), visit)
+    }
+
+    fn check(&self) -> Result<Survey> {
+        let (mut survey, mut last, mut is_sorted) = (Survey::default(), Bytes::new(), true);
+        let examine = |kv| {
+            match self.translate(kv)? {
+                Some(kv) => {
+                    survey.has_kubernetes_objects |= kubernetes::is_object(&kv.key, &kv.value);
+                    is_sorted &= last < kv.key;
+                    last = kv.key;
+                }
+                None => survey.leased += 1,
+            }
+            Ok(None)
+        };
+        self.export.read(examine, &mut |_| Ok(()))?;
+        // Only an edited file needs memory for its keys.
+        if !is_sorted {
+            let mut seen = HashSet::new();
+            let refuse_duplicate = |kv| match self.translate(kv)? {
+                Some(kv) if !seen.insert(kv.key.clone()) => Err(format!(
+                    "an earlier line has the key {:.1000} too: remove one",
+                    text::key_text(&kv.key)
+                )),
+                _ => Ok(None),
+            };
+            self.export.read(refuse_duplicate, &mut |_| Ok(()))?;
+        }
+        Ok(survey)
+    }
+}
+
+#[derive(Serialize)]
+struct Report {
+    dry_run: bool,
+    created: usize,
+    overwritten: usize,
+    equal: usize,
+    /// The keys that keep another value.
+    differing: usize,
+    leased: usize,
+}
+
+fn differs(step: &Step) -> bool {
+    !step.writes() && !step.is_equal
+}
+
+impl Report {
+    fn summary(&self, steps: &[Step]) -> String {
+        let Self {
+            created,
+            overwritten,
+            equal,
+            differing,
+            leased,
+            ..
+        } = self;
+        let mut text = match self.dry_run {
+            true => format!(
+                "Nothing was written. The plan: {created} to create, {overwritten} to overwrite"
+            ),
+            false => format!("Keys: {created} created, {overwritten} overwritten"),
+        };
+        text += &format!(", {equal} equal, {differing} skipped with another value.\n");
+        let has = |action| steps.iter().any(|it| differs(it) && it.action == action);
+        if has(Action::SkipExists) {
+            text += "--overwrite replaces the values that exist.\n";
+        }
+        if has(Action::SkipChanged) {
+            text += "Another client has written keys meanwhile. Repeat the command to compare them again.\n";
+        }
+        if *leased > 0 {
+            text += &format!(
+                "Skipped {leased} keys that had a lease. --include-leased writes them without one.\n"
+            );
+        }
+        text + &restore::pod_advice(steps)
+    }
+}
+
+fn write(cluster: &mut Cluster, restore: &Restore, steps: &mut [Step]) -> Result<()> {
+    let listening = cluster
+        .runtime
+        .block_on(async { signal(SignalKind::interrupt()) });
+    let mut interrupt = listening.map_err(|error| format!("cannot handle signals: {error}"))?;
+    cluster.runtime.spawn(async move {
+        interrupt.recv().await;
+        eprintln!("\nInterrupted: some keys may have been written. {HOW_TO_CONTINUE}.");
+        std::process::exit(130);
+    });
+    restore
+        .write(cluster, steps)
+        .map(drop)
+        .map_err(|error| format!("{error}. {HOW_TO_CONTINUE}"))
+}
+
+pub fn run(args: &ArgMatches) -> Result<ExitCode> {
+    let (settings, dry_run) = (Settings::of(args)?, args.get_flag("dry-run"));
+    let unwritten = |error| format!("{error}. No key was written");
+    let source = Source::open(args).map_err(unwritten)?;
+    let survey = source.check().map_err(unwritten)?;
+    let read = |visit: Visitor| source.read(visit);
+    let mut restore = Restore::new(args, &read);
+    restore.reads_values = true;
+    // Kubernetes resumes a watch after the last revision that it has seen, and would miss that one's other keys.
+    if !survey.has_kubernetes_objects {
+        restore.group_keys = restore::GROUP_KEYS_MAX;
+    }
+    let cluster = &mut Cluster::connect(&settings)?;
+    let (mut steps, _) = restore.plan(cluster).map_err(unwritten)?;
+    if !dry_run && steps.iter().any(Step::writes) {
+        write(cluster, &restore, &mut steps)?;
+    }
+    let count = |test: fn(&Step) -> bool| steps.iter().filter(|it| test(it)).count();
+    let report = Report {
+        dry_run,
+        created: count(|it| it.action == Action::Create),
+        overwritten: count(|it| it.action == Action::Overwrite),
+        equal: count(|it| it.is_equal),
+        differing: count(differs),
+        leased: survey.leased,
+    };
+    let mut out = Output::new();
+    if !settings.json && (dry_run || report.differing > 0) {
+        let mut steps = steps.iter();
+        source.read(&mut |kv| {
+            if let Some(step) = steps
+                .next()
+                .filter(|it| differs(it) || dry_run && it.writes())
+            {
+                out.text(&step.line(&text::key_text(&kv.key)));
+            }
+            out.flush_if_full()
+        })?;
+    }
+    out.text(&if settings.json {
+        text::json(&report)?
+    } else {
+        report.summary(&steps)
+    });
+    out.flush()?;
+    Ok(u8::from(report.differing > 0 && !dry_run).into())
+}
