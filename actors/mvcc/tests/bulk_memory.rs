@@ -12,7 +12,6 @@ use rusd_mvcc::{Core, Effect};
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
 use rusd_state::StateMachine;
 use rusd_storage::engine::{self, EngineKind, EngineOptions};
-use rusd_storage::mvcc::BULK_KEYS_MIN;
 use rusd_storage::{MvccOptions, MvccStore, ReadAt};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -79,7 +78,7 @@ impl Member {
             births_max: 0,
         };
         let mut store = MvccStore::open(engine, options).unwrap();
-        store.enable_bulk_deletes(BULK_KEYS_MIN);
+        store.limit_compaction(4096);
         let demand = Arc::<WatchDemand>::default();
         let mut member = Self {
             core: Core::new(
@@ -201,8 +200,28 @@ fn p6_deleting_a_range_takes_no_memory_for_each_key() {
     });
     assert!(per_key("delete", small.0, large.0) <= 2);
     assert!(large.0 < 4 << 20);
-    // Compaction sorts the records that it removes, two million at a time.
-    assert!(per_key("compaction", small.1, large.1) <= 64);
+    // The tombstones at the compacted revision are noted until the next compaction.
+    assert!(per_key("compaction", small.1, large.1) <= 32);
+}
+
+#[test]
+fn p6_deleting_keys_one_by_one_takes_no_memory_for_each_key() {
+    let [small, large] = [SMALL, LARGE].map(|keys| {
+        let mut member = Member::filled(keys, 0, |_| 0);
+        let deletes = (0..keys).map(|n| InternalRaftRequest {
+            delete_range: Some(pb::DeleteRangeRequest {
+                key: format!("/registry/pods/default/{n:012}").into(),
+                ..Default::default()
+            }),
+            ..Default::default()
+        });
+        (
+            growth(|| member.apply(deletes)),
+            growth(|| member.compact()),
+        )
+    });
+    assert!(per_key("deletes", small.0, large.0) <= 4);
+    assert!(per_key("compaction", small.1, large.1) <= 4);
 }
 
 /// Every other key stays, so that the index can skip no subtree.

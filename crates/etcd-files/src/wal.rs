@@ -366,7 +366,8 @@ impl Tail {
         }
         machine.seal();
         if let Some(sealed) = machine.take_sealed() {
-            machine.engine().write(&sealed.batch)?;
+            let engine = machine.engine();
+            sealed.write_in_parts(|part| engine.write(part))?;
             machine.wrote(sealed.seq);
         }
         machine.publish();

@@ -83,8 +83,7 @@ pub struct Applied {
 }
 
 impl Applied {
-    /// How many keys were deleted in bulk, and are therefore not in `changes`. 0 unless the store has
-    /// [bulk deletes enabled](MvccStore::enable_bulk_deletes).
+    /// How many keys were deleted [in bulk](MvccStore::enable_bulk_deletes), and are therefore not in `changes`.
     pub fn unlisted_deletes(&self) -> u64 {
         let all = self.changes.last().map_or(0, |last| last.revision.sub + 1);
         all.cast_unsigned()
@@ -180,6 +179,7 @@ pub struct StateMachine {
 impl StateMachine {
     /// Takes over a store, and reads leases, alarms, members and users from its engine.
     pub fn open(mut store: MvccStore) -> Result<Self, StateError> {
+        store.enable_bulk_deletes(rusd_storage::mvcc::BULK_KEYS_MIN);
         let engine = store.engine();
         let leases = Leases::load(&*engine, store.take_leased_keys())?;
         let alarms = Alarms::load(&*engine)?;

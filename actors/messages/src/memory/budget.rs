@@ -142,6 +142,8 @@ pub struct StoreBudget {
     pub events: usize,
     /// A delete of so many keys lists none of them.
     pub bulk_delete_keys: usize,
+    /// Records that a compaction sorts at once. They take a twentieth of the limit, which the reserve has.
+    pub compaction_records: usize,
     /// Events in the hub's mailbox.
     pub watch_queue: usize,
     /// Recent events, with the default `--watch-ring-bytes`.
@@ -161,6 +163,7 @@ impl StoreBudget {
             unwritten: limit.scale_buffer(32 * MIB),
             events: min(limit.share(32), 1024 * MIB),
             bulk_delete_keys: limit.scale_buffer(10_000),
+            compaction_records: limit.share(KIB as u64),
             watch_queue: limit.scale_usize(64 * MIB),
             watch_ring: limit.scale_buffer(8 * MIB),
             watch_batch: limit.scale_buffer(MIB),

@@ -20,9 +20,11 @@
 //!
 //! What a million keys take, by [`KeyIndex::heap_bytes`]: 93 bytes each for 20 random bytes, 82 for paths of 40 bytes
 //! put in random order, 57 for the same in ascending order; every older revision that is retained adds 40 or more.
+//! A delete adds nothing (`covered`).
 #![deny(clippy::disallowed_methods)]
 
 mod check;
+mod covered;
 mod deleted;
 mod fields;
 mod liveness_log;
@@ -281,10 +283,14 @@ impl KeyIndex {
         if slot.version <= 1 {
             shared.liveness_log.pop();
         }
-        match shared.older_revisions.pop(&mut slot.older) {
+        let past = slot.covered().or_else(|| {
+            let popped = shared.older_revisions.pop(&mut slot.older)?;
+            Some(popped.into_slot(slot.older))
+        });
+        match past {
             Some(past) => {
                 let edit = Edit {
-                    slot: past.into_slot(slot.older),
+                    slot: past,
                     garbage_since: past.main,
                 };
                 self.view.tree.upsert(key, &mut |_| edit);
@@ -303,6 +309,19 @@ impl KeyIndex {
         let mut removed = Vec::new();
         // Leaves in which nothing is removed after all (their bound was too small) cost as well.
         self.view.tree.sweep(limit, removed_max, &mut |_, slot| {
+            if let Some(put) = slot.covered() {
+                let budget = removed_max.saturating_sub(removed.len());
+                let pruned = older_revisions.prune(&put, limit, budget, &mut removed);
+                slot.older = pruned.older;
+                if pruned.garbage_since <= limit || removed.len() >= removed_max {
+                    return Fate::Stop;
+                }
+                if slot.main > limit {
+                    return Fate::Keep(pruned.garbage_since.min(slot.main));
+                }
+                removed.push(Removed::latest(&put));
+                *slot = slot.bare();
+            }
             let budget = removed_max.saturating_sub(removed.len());
             if budget == 0 {
                 return Fate::Stop;
@@ -335,7 +354,8 @@ impl KeyIndex {
 
     /// The number of retained puts and tombstones of a key.
     pub fn count_revisions(&self, key: &[u8]) -> usize {
-        let count = |slot: &Slot| 1 + self.view.shared.older_revisions.count(slot.older);
+        let older = |slot: &Slot| self.view.shared.older_revisions.count(slot.older);
+        let count = |slot: &Slot| 1 + usize::from(slot.covered().is_some()) + older(slot);
         self.view.tree.get(key).map_or(0, count)
     }
 
@@ -351,12 +371,12 @@ impl KeyIndex {
 
     /// Memory of the index.
     pub fn heap_bytes(&self) -> usize {
-        self.view.tree.heap_bytes() + self.view.shared.older_revisions.heap_bytes()
+        self.view.tree.heap_bytes() + self.view.older_bytes()
     }
 }
 
 impl Shared {
-    /// The slot of a key after one more revision, with the one before it moved to the older revisions.
+    /// The slot of a key after one more revision, with the one before it covered or moved to the older revisions.
     fn advance(
         &self,
         before: Option<&Slot>,
@@ -366,18 +386,25 @@ impl Shared {
         size: usize,
         is_leased: bool,
     ) -> Edit {
-        let older = before.map_or(Older::NONE, |slot| {
-            self.older_revisions
-                .push(slot.older, OlderRevision::of(slot))
-        });
-        let slot = Slot {
+        let mut slot = Slot {
             main: revision.main,
             create,
             version,
             sub: Sub::new(revision.sub, is_leased),
             record_bytes: u32::try_from(size).unwrap_or(u32::MAX),
-            older,
+            older: before.map_or(Older::NONE, |slot| slot.older),
         };
+        if let Some(before) = before {
+            let push =
+                |older, past: &Slot| self.older_revisions.push(older, OlderRevision::of(past));
+            if let Some(put) = before.covered() {
+                slot.older = push(slot.older, &put);
+            }
+            match slot.covering(before) {
+                Some(covering) => slot = covering,
+                None => slot.older = push(slot.older, before),
+            }
+        }
         let garbage_since = match before {
             // A tombstone without older revisions goes only once the compaction is above it.
             None if version == 0 => revision.main.next(),
@@ -396,6 +423,11 @@ impl IndexView {
     /// The estimated bytes of the tree, and its keys, alive or not.
     pub(crate) fn estimate(&self) -> (u64, u64) {
         self.tree.estimate()
+    }
+
+    /// The memory of the older revisions.
+    pub(crate) fn older_bytes(&self) -> usize {
+        self.shared.older_revisions.heap_bytes()
     }
 
     /// The key, if alive at `at`.
@@ -486,6 +518,9 @@ impl IndexView {
             At::Revision(revision) if revision < slot.main => revision,
             _ => return slot.meta(),
         };
+        if let Some(put) = slot.covered().filter(|put| put.main <= revision) {
+            return put.meta();
+        }
         self.shared
             .older_revisions
             .find(slot.older, revision)?

@@ -26,9 +26,9 @@ pub(super) const NEVER: Revision = Revision(i64::MAX);
 pub(super) struct Slot {
     /// Main part of the newest revision.
     pub main: Revision,
-    /// The revision that created the key; 0 for a tombstone.
+    /// The revision that created the key. A tombstone has 0, or a part of its [covered](Self::covered) put.
     pub create: Revision,
-    /// The version; 0 for a tombstone.
+    /// The version. A tombstone has 0, or a negative number if it has a covered put.
     pub version: i64,
     /// Sub part of the newest revision, and whether the key has a lease.
     pub sub: Sub,
@@ -49,7 +49,7 @@ impl Slot {
     };
 
     pub(super) fn is_alive(&self) -> bool {
-        self.version != 0
+        self.version > 0
     }
 
     /// What readers are told of the key, if it is alive.
@@ -106,8 +106,9 @@ impl Summary {
     fn of_slot(slot: &Slot, key_bytes: usize) -> Self {
         let (record_bytes, older_bytes) = (u64::from(slot.record_bytes), slot.older.bytes());
         if !slot.is_alive() {
+            let covered_bytes = slot.covered().map_or(0, |put| put.record_bytes);
             return Self {
-                history_bytes: older_bytes + record_bytes,
+                history_bytes: older_bytes + u64::from(covered_bytes) + record_bytes,
                 ..Self::EMPTY
             };
         }

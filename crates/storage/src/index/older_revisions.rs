@@ -33,6 +33,7 @@ pub(super) struct OlderRevision {
 
 impl OlderRevision {
     pub(super) fn of(slot: &Slot) -> Self {
+        let slot = slot.bare();
         Self {
             main: slot.main,
             create: slot.create,
@@ -88,7 +89,7 @@ impl Removed {
         }
     }
 
-    fn latest(slot: &Slot) -> Self {
+    pub(super) fn latest(slot: &Slot) -> Self {
         Self {
             revision: slot.revision(),
             tombstone: !slot.is_alive(),
@@ -125,6 +126,13 @@ impl Cell {
             Self::Free => &[],
             Self::One(older) => std::slice::from_ref(older),
             Self::Many(revisions) => revisions,
+        }
+    }
+
+    fn list_bytes(&self) -> usize {
+        match self {
+            Self::Many(revisions) => revisions.capacity() * size_of::<OlderRevision>(),
+            _ => 0,
         }
     }
 
@@ -175,6 +183,26 @@ impl Cell {
 struct Shard {
     cells: Vec<Cell>,
     free: Vec<usize>,
+    /// The memory of the lists in its cells.
+    list_bytes: usize,
+}
+
+impl Shard {
+    fn edit<T>(&mut self, cell: usize, edit: impl FnOnce(&mut Cell) -> T) -> T {
+        let cell = &mut self.cells[cell];
+        self.list_bytes -= cell.list_bytes();
+        let result = edit(cell);
+        self.list_bytes += cell.list_bytes();
+        result
+    }
+
+    /// Frees an empty cell. With its last one, the shard gives back its memory.
+    fn release(&mut self, cell: usize) {
+        self.free.push(cell);
+        if self.free.len() == self.cells.len() {
+            *self = Self::default();
+        }
+    }
 }
 
 /// The table. Written by the writer alone, read by everybody.
@@ -230,7 +258,7 @@ impl OlderRevisions {
         let bytes = id.bytes() + u64::from(older.record_bytes);
         if !id.is_none() {
             let (shard, cell) = place(id);
-            self.shards[shard].write().cells[cell].push(older);
+            self.shards[shard].write().edit(cell, |it| it.push(older));
             return Older::new(id.id(), bytes);
         }
         let shard = self.next_shard.fetch_add(1, Ordering::Relaxed) % SHARDS;
@@ -255,9 +283,8 @@ impl OlderRevisions {
         }
         let (shard, cell) = place(*id);
         let mut shard = self.shards[shard].write();
-        let cell = &mut shard.cells[cell];
-        let newest = cell.pop()?;
-        *id = without(*id, &[newest], cell.as_slice());
+        let newest = shard.edit(cell, Cell::pop)?;
+        *id = without(*id, &[newest], shard.cells[cell].as_slice());
         Some(newest)
     }
 
@@ -265,7 +292,7 @@ impl OlderRevisions {
     pub(super) fn release(&self, id: Older) {
         if !id.is_none() {
             let (shard, cell) = place(id);
-            self.shards[shard].write().free.push(cell);
+            self.shards[shard].write().release(cell);
         }
     }
 
@@ -336,11 +363,11 @@ impl OlderRevisions {
             gone = false;
         }
         let frees_cell = rest.is_empty() && !keeps_cell && !latest.older.is_none();
-        if let Some(cell) = shard.cells.get_mut(cell) {
-            cell.remove_first(taken);
+        if taken > 0 {
+            shard.edit(cell, |it| it.remove_first(taken));
         }
         if frees_cell {
-            shard.free.push(cell);
+            shard.release(cell);
         }
         Pruned {
             older: if frees_cell { Older::NONE } else { older },
@@ -364,6 +391,7 @@ impl OlderRevisions {
             bytes_of(&revisions).min(Older::BYTES_MAX),
             "bytes of a key's older revisions"
         );
+        revisions.extend(latest.covered().as_ref().map(OlderRevision::of));
         assert!(
             bound <= garbage_since(&revisions, latest, !latest.older.is_none()),
             "garbage below its bound"
@@ -399,17 +427,11 @@ impl OlderRevisions {
         revisions
     }
 
-    /// Memory of the table.
+    /// Memory of the table, without the room for further cells, which is not touched.
     pub(super) fn heap_bytes(&self) -> usize {
         let shard_bytes = |shard: &RwLock<Shard>| {
             let shard = shard.read();
-            let lists = shard.cells.iter().map(|cell| match cell {
-                Cell::Many(revisions) => revisions.capacity() * size_of::<OlderRevision>(),
-                _ => 0,
-            });
-            let cells = shard.cells.capacity() * size_of::<Cell>()
-                + shard.free.capacity() * size_of::<usize>();
-            cells + lists.sum::<usize>()
+            size_of_val(&*shard.cells) + size_of_val(&*shard.free) + shard.list_bytes
         };
         self.shards.iter().map(shard_bytes).sum()
     }

@@ -28,7 +28,7 @@ use crate::reclaim::free_in_background;
 use crate::record::put_tombstone;
 use crate::revision::{At, MainRevision, RecordRevision};
 
-/// The size of a delete from which a server uses [bulk deletes](MvccStore::enable_bulk_deletes).
+/// The size of a delete from which a state machine uses [bulk deletes](MvccStore::enable_bulk_deletes).
 pub const BULK_KEYS_MIN: u64 = 10_000;
 /// Each so many bytes of a delete count as a key, because a few long keys take as much memory as many short ones.
 const BYTES_PER_KEY: u64 = 4 << 10;
@@ -200,10 +200,10 @@ impl SealedBatch {
 
 impl MvccStore {
     /// From now on, [`delete_range`](super::WriteTxn::delete_range) and [`delete_keys`](super::WriteTxn::delete_keys)
-    /// delete `keys_min` or more keys in bulk. Sealed batches must then be written with
+    /// delete `keys_min` or more keys in bulk. An earlier, lower number stays. Sealed batches must then be written with
     /// [`write_in_parts`](SealedBatch::write_in_parts).
     pub fn enable_bulk_deletes(&mut self, keys_min: u64) {
-        self.bulk_keys_min = keys_min.max(2);
+        self.bulk_keys_min = keys_min.max(2).min(self.bulk_keys_min);
     }
 
     /// Whether a delete is done in bulk. `bytes` is at least the size of its keys.

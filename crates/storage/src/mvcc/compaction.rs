@@ -10,7 +10,7 @@
 use rusd_proto::ids::Revision;
 
 use super::meta;
-use super::removal::SWEPT_PER_REMOVED;
+use super::removal::{COLLECTED_MAX, SWEPT_PER_REMOVED};
 use super::{CompactionHash, MvccStore};
 use crate::error::{StorageError, StorageResult};
 
@@ -75,6 +75,12 @@ impl MvccStore {
         self.compaction_hash.take()
     }
 
+    /// Sets how many records a compaction collects before it removes them. Fewer take less memory, and the engine then
+    /// rewrites its pages more often.
+    pub fn limit_compaction(&mut self, records: usize) {
+        self.collected_max = records.min(COLLECTED_MAX);
+    }
+
     /// Whether the next [`compact_step`](Self::compact_step) only looks for records, which costs the engine nothing.
     pub fn compaction_only_looks(&self) -> bool {
         self.removal.is_sweeping()
@@ -97,14 +103,14 @@ impl MvccStore {
         if self.removal.is_sweeping()
             && let Some(due) = self.removal.take_due(floor)
         {
-            self.removal.collect(due, true);
+            self.removal.collect(due, true, self.collected_max);
         } else if self.removal.is_sweeping() {
             let swept_max = max_records.saturating_mul(SWEPT_PER_REMOVED);
             let mut records = self.index.compact(floor, swept_max);
             found = records.len();
             self.removal.postpone(&mut records);
-            self.removal
-                .collect(records, self.index.garbage_since() > floor);
+            let found_all = self.index.garbage_since() > floor;
+            self.removal.collect(records, found_all, self.collected_max);
         }
         let removed = self.removal.take(max_records, self.logical_bytes);
         for record in &removed {

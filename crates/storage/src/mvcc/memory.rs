@@ -12,8 +12,6 @@ use crate::key_range::KeyRange;
 pub(super) const SLOT_BYTES: u64 = 64;
 /// What the state machine takes to know the lease of a key, apart from a copy of the key.
 pub(super) const LEASED_KEY_BYTES: u64 = 180;
-/// An older revision in the index, with the slack of its list.
-const OLDER_REVISION_BYTES: u64 = 50;
 /// The allocator rounds each node up to a size class. That adds about an eighth.
 const ROUNDING_DIVISOR: u64 = 8;
 /// A smaller index says little about the size of further keys. They are then taken to need [`USUAL_KEY_BYTES`].
@@ -48,11 +46,10 @@ impl ReadView {
     pub fn index_memory(&self) -> IndexMemory {
         let (tree_bytes, keys) = self.index.estimate();
         let tree_bytes = tree_bytes + tree_bytes / ROUNDING_DIVISOR;
-        let older = self.sizes.records.saturating_sub(self.sizes.keys);
         let key_bytes = (tree_bytes / keys.max(1)).saturating_sub(SLOT_BYTES);
         let lease_bytes = self.size(&KeyRange::all()).leased_keys * (LEASED_KEY_BYTES + key_bytes);
         IndexMemory {
-            bytes: tree_bytes + lease_bytes + older * OLDER_REVISION_BYTES,
+            bytes: tree_bytes + lease_bytes + self.index.older_bytes() as u64,
             bytes_per_key: match keys {
                 ..SAMPLE_KEYS_MIN => USUAL_KEY_BYTES,
                 _ => ((tree_bytes + lease_bytes) / keys).max(1),
@@ -133,6 +130,52 @@ mod tests {
             let percent = estimate.bytes * 100 / walked as u64;
             assert!((100..=125).contains(&percent), "{estimate:?}, {walked}");
             assert!((estimate.bytes_per_key * KEYS).abs_diff(estimate.bytes) < estimate.bytes / 10);
+        }
+    }
+
+    #[test]
+    fn deletes_of_any_size_add_no_memory_and_a_compaction_frees_all() {
+        let key = |n: u64| format!("/registry/pods/{n:08}");
+        let bytes = |store: &mut MvccStore| {
+            store.publish();
+            [
+                store.views().load().index_memory().bytes,
+                store.memory_bytes().0 as u64,
+            ]
+        };
+        for together in [1, 2_000, KEYS] {
+            let mut store = filled(key);
+            store.enable_bulk_deletes(KEYS);
+            let [new, _] = bytes(&mut store);
+            for n in 0..2 * KEYS {
+                let mut txn = store.begin();
+                txn.put(key(n % KEYS).as_bytes(), b"", LeaseId::NONE);
+                txn.end();
+            }
+            let full = bytes(&mut store);
+            assert!(full[0] >= new + 2 * KEYS * 32, "older revisions count");
+            for first in (0..KEYS).step_by(together as usize) {
+                let mut txn = store.begin();
+                let range = KeyRange::Between(key(first).into(), key(first + together).into());
+                assert_eq!(txn.delete_range(&range).unwrap(), together);
+                txn.end();
+            }
+            for (after, before) in bytes(&mut store).into_iter().zip(full) {
+                assert!(
+                    after.abs_diff(before) < before / 20,
+                    "{together}: {before} to {after}"
+                );
+            }
+            // Tombstones at the compacted revision would stay.
+            let mut txn = store.begin();
+            txn.put(b"later", b"", LeaseId::NONE);
+            txn.end();
+            store.compact(store.revision()).unwrap();
+            while !store.compact_step(1000).unwrap().finished {}
+            assert!(
+                bytes(&mut store).iter().all(|it| *it < new / 100),
+                "{together}"
+            );
         }
     }
 

@@ -209,6 +209,8 @@ pub struct MvccStore {
     compaction_hash: Option<CompactionHash>,
     /// What compaction has still to remove from the engine.
     removal: Removal,
+    /// The most records that it collects at once.
+    collected_max: usize,
     applied: LogPosition,
     logical_bytes: u64,
     other_bytes: u64,
@@ -289,6 +291,7 @@ impl MvccStore {
             compact_finished: opened.meta.compact_finished.unwrap_or(NEVER_COMPACTED),
             compaction_hash: None,
             removal: opened.removal,
+            collected_max: removal::COLLECTED_MAX,
             applied: opened.meta.applied,
             logical_bytes: opened.logical_bytes,
             other_bytes: 0,
@@ -319,12 +322,19 @@ impl MvccStore {
     /// nothing changes.
     pub fn reopen(&mut self, engine: Arc<dyn Engine>) -> StorageResult<()> {
         let mut opened = Self::open(engine, self.options.clone())?;
-        opened.published = Arc::clone(&self.published);
         opened.next_seq = self.next_seq;
-        opened.bulk_keys_min = self.bulk_keys_min;
-        opened.publish();
+        opened.inherit(self);
         *self = opened;
         Ok(())
+    }
+
+    /// Takes over the bounds and the readers of `older`.
+    fn inherit(&mut self, older: &Self) {
+        self.published = Arc::clone(&older.published);
+        (self.bulk_keys_min, self.collected_max) = (older.bulk_keys_min, older.collected_max);
+        let ring_bytes = older.shared.ring.read().bytes_max;
+        self.limit_ring(ring_bytes);
+        self.publish();
     }
 
     /// Goes on with another engine that holds the same (a rewrite was switched in).
@@ -350,6 +360,16 @@ impl MvccStore {
     /// Makes everything up to here visible to readers. Seal first, so that the view carries the applied index.
     pub fn publish(&mut self) {
         self.published.store(Arc::new(self.view()));
+    }
+
+    /// For a store without readers: the published view has no keys until the next [`publish`](Self::publish). Writes
+    /// then change the index in place, where they would copy each node that the view holds.
+    pub fn withdraw_view(&mut self) {
+        let index = KeyIndex::with_births(0).view().clone();
+        self.published.store(Arc::new(ReadView {
+            index,
+            ..self.view()
+        }));
     }
 
     fn view(&self) -> ReadView {

@@ -12,8 +12,6 @@
 //! The index has let go of a record before the engine does. A restart in between finds it in the engine, and so
 //! in the index, again. Since the oldest leave first, a tombstone outlives what it deleted.
 //!
-//! Collecting takes less memory than the index gives back for the same records.
-//!
 //! Tombstones at the compacted revision stay in the engine, because a watch may start there. The index releases those
 //! of a large delete all the same, so that "delete and compact" frees memory. They wait here for the next compaction.
 
@@ -22,8 +20,8 @@ use std::collections::BTreeSet;
 use crate::index::Removed;
 use rusd_proto::ids::Revision;
 
-/// Collected at most before they are removed.
-const COLLECTED_MAX: usize = 1 << 21;
+/// Collected at most before they are removed, by default. Each takes about 48 bytes.
+pub(super) const COLLECTED_MAX: usize = 1 << 21;
 /// One step removes no more records than have so many bytes, and one: the engine reads each that it deletes.
 const STEP_BYTES_MAX: u64 = 8 << 20;
 /// While clients write, a step removes so many bytes and twice what they have written since the last one. It then gives
@@ -87,10 +85,10 @@ impl Removal {
         !self.draining
     }
 
-    /// Takes in what the index has let go of; `found_all` if it has no more.
-    pub(super) fn collect(&mut self, found: Vec<Removed>, found_all: bool) {
+    /// Takes in what the index has let go of. Draining begins if that `found_all`, or with `collected_max` records.
+    pub(super) fn collect(&mut self, found: Vec<Removed>, found_all: bool, collected_max: usize) {
         self.collected.extend(found);
-        self.draining = found_all || self.collected.len() >= COLLECTED_MAX;
+        self.draining = found_all || self.collected.len() >= collected_max;
     }
 
     /// The oldest records, while draining. `size` is the store's logical size.
@@ -142,9 +140,9 @@ mod tests {
     #[test]
     fn records_leave_in_order_once_all_are_found() {
         let mut removal = Removal::default();
-        removal.collect(records([9, 4]), false);
+        removal.collect(records([9, 4]), false, COLLECTED_MAX);
         assert!(removal.is_sweeping() && removal.take(5, 0).is_empty());
-        removal.collect(records([7, 2]), true);
+        removal.collect(records([7, 2]), true, COLLECTED_MAX);
         assert!(!removal.is_sweeping());
         assert_eq!(removal.take(3, 0), records([2, 4, 7]));
         assert!(!removal.is_sweeping() && !removal.is_empty());
@@ -158,7 +156,7 @@ mod tests {
         large
             .iter_mut()
             .for_each(|record| record.record_bytes = 1 << 20);
-        removal.collect(large, true);
+        removal.collect(large, true, COLLECTED_MAX);
         assert_eq!(
             [removal.take(1000, 0).len(), removal.take(1000, 0).len()],
             [8, 2]
@@ -169,7 +167,7 @@ mod tests {
     fn removal_gives_way_to_writes_and_outpaces_them() {
         let (mut removal, mut pods) = (Removal::default(), records(0..2000));
         pods.iter_mut().for_each(|it| it.record_bytes = 16 << 10);
-        removal.collect(pods, true);
+        removal.collect(pods, true, COLLECTED_MAX);
         let removed = [1, 100 << 14, 0].map(|written| {
             removal.stepped(1 << 30);
             removal.take(1000, (1 << 30) + written).len()
@@ -180,7 +178,9 @@ mod tests {
     #[test]
     fn what_is_collected_is_bounded() {
         let mut removal = Removal::default();
-        removal.collect(records(0..COLLECTED_MAX as i64), false);
+        removal.collect(records(0..9), false, 10);
+        assert!(removal.is_sweeping());
+        removal.collect(records([9]), false, 10);
         assert!(!removal.is_sweeping());
     }
 }

@@ -243,11 +243,7 @@ impl MvccStore {
     /// Takes the place of `older`: its readers find this store's views from now on. Those who hold a view of it go on
     /// reading its engine; `last_read` is dropped when the last of them is done.
     pub fn succeed(&mut self, older: &Self, last_read: Box<dyn Send + Sync>) {
-        self.published = Arc::clone(&older.published);
-        self.bulk_keys_min = older.bulk_keys_min;
-        let ring_bytes = older.shared.ring.read().bytes_max;
-        self.limit_ring(ring_bytes);
         older.shared.last_read.get_or_init(|| last_read);
-        self.publish();
+        self.inherit(older);
     }
 }
