@@ -1,6 +1,7 @@
 //! Reads an archive: restores a state, and lists the changes of keys.
 
 use crate::catalog::no_base;
+use crate::history::{applied_history, records_at, retained_history};
 use crate::replay::{Checks, Observer, Replay};
 use crate::scratch::{Guard, Scratch};
 use crate::{
@@ -10,21 +11,16 @@ use crate::{
 use prost::Message;
 use rusd_etcd_files::Progress;
 use rusd_proto::etcdserverpb::Member;
-use rusd_proto::ids::Revision;
 use rusd_proto::mvccpb::KeyValue;
-use rusd_state::StateMachine;
+use rusd_state::{Applied, StateMachine};
 use rusd_storage::engine::{Engine, Memory, Tree, WriteBatch};
-use rusd_storage::{
-    At, Change, ChangeKind, KeyRange, MvccOptions, MvccStore, ReadAt, ReadView, StorageResult,
-};
+use rusd_storage::{At, KeyRange, MvccOptions, MvccStore};
 use std::cell::OnceCell;
-use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
 /// A running cluster merges and deletes objects during a replay. The archive is listed again this often in a row.
 const RELISTS_MAX: usize = 3;
-const HISTORY_PAGE_BYTES: usize = 4 << 20;
 
 /// An archive to read from.
 pub struct Archive<'a> {
@@ -306,7 +302,7 @@ impl<'a> Archive<'a> {
             &mut replay,
             (target, window.end.index),
             progress,
-            &mut |_, _| {},
+            &mut |_, _, _| {},
         )?;
         // A replay to a time passes undated entries, which can take it to the end of what was listed.
         let end = (window.timeline, window.end.index);
@@ -316,7 +312,7 @@ impl<'a> Archive<'a> {
         {
             let chain = self.outline().timeline(end.0).chain(end.1);
             let through = chain.last().map_or(end.1, LogObject::last);
-            self.advance(&mut replay, (target, through), progress, &mut |_, _| {})?;
+            self.advance(&mut replay, (target, through), progress, &mut |_, _, _| {})?;
         }
         if let Target::Revision(revision) = target
             && replay.revision() != revision
@@ -416,14 +412,10 @@ impl<'a> Archive<'a> {
             })
             .map_err(ArchiveError::local)?;
             drop(view);
-            let mut observe = |changes: &[Change], time_ms| {
-                for change in changes.iter().filter(|change| range.contains(&change.key)) {
-                    tell(
-                        Some(time_ms),
-                        change.kind == ChangeKind::Delete,
-                        &change.record,
-                    );
-                }
+            let mut observe = |applied: &Applied, store: &MvccStore, time_ms| {
+                applied_history(applied, store, range, &mut |is_delete, record| {
+                    tell(Some(time_ms), is_delete, record)
+                });
             };
             self.advance(
                 &mut replay,
@@ -551,48 +543,4 @@ impl Restored {
         let view = self.machine.views().load();
         records_at(&view, range, At::Newest, visit).map_err(ArchiveError::local)
     }
-}
-
-fn records_at(
-    view: &ReadView,
-    range: &KeyRange,
-    at: At,
-    visit: &mut dyn FnMut(KeyValue) -> bool,
-) -> StorageResult<()> {
-    let mut revisions = Vec::new();
-    view.walk(range, at, &mut |_, meta| {
-        revisions.push(meta.mod_revision);
-        ControlFlow::Continue(())
-    })?;
-    for revision in revisions {
-        if !visit(view.record(revision, at)?.decode()?) {
-            break;
-        }
-    }
-    Ok(())
-}
-
-/// The changes that a base still has: the versions that its last compaction kept, and all after that.
-fn retained_history(
-    view: &ReadView,
-    range: &KeyRange,
-    tell: &mut dyn FnMut(bool, &[u8]),
-) -> StorageResult<()> {
-    let mut from = view.compacted_revision().max(Revision(1));
-    records_at(view, range, At::Revision(from), &mut |kv| {
-        if kv.mod_revision < from.0 {
-            tell(false, &kv.encode_to_vec());
-        }
-        true
-    })?;
-    while from <= view.revision() {
-        let page = view.history(from, view.revision(), HISTORY_PAGE_BYTES, false)?;
-        let changes = page.changes.iter().flat_map(|(_, changes)| changes);
-        for change in changes.filter(|change| !change.key.is_empty() && range.contains(&change.key))
-        {
-            tell(change.kind == ChangeKind::Delete, &change.record);
-        }
-        from = page.next_revision;
-    }
-    Ok(())
 }

@@ -28,6 +28,7 @@ mod catalog;
 mod claim;
 mod dating;
 mod error;
+mod history;
 mod intent;
 mod inventory;
 mod lines;

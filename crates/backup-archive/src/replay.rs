@@ -7,9 +7,9 @@ use crate::write_behind::WriteBehind;
 use crate::{Anchor, ArchiveError, Base, Claim, Guard, Kind, Point, Result, Target};
 use rusd_etcd_files::Image;
 use rusd_proto::ids::{Index, Term};
-use rusd_state::{Effect, Entry, EntryKind, StateMachine};
+use rusd_state::{Applied, Effect, Entry, EntryKind, StateMachine};
 use rusd_storage::engine::{Engine, Tree, WriteBatch};
-use rusd_storage::{At, Change, MvccOptions, ReadAt};
+use rusd_storage::{At, Change, MvccOptions, MvccStore, ReadAt};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
@@ -20,15 +20,15 @@ use std::sync::Arc;
 const WRITE_BYTES: usize = 4 << 20;
 /// The bytes after which the engine is flushed. A longer flush would outlast the apply of the next batch.
 const PERSIST_BYTES: usize = WRITE_BYTES / 2;
-/// The bytes after which a view is published. That frees the old view's index nodes, but writes copy the new one's.
-const PUBLISH_BYTES: usize = 64 << 20;
 /// The records that one step of a compaction removes.
 const COMPACT_RECORDS: usize = 10_000;
+/// The records that a compaction sorts at once, in about 12 MiB.
+const SORTED_RECORDS: usize = 1 << 18;
 /// The live member records the hash of a compaction within a few segments.
 const COMPACTIONS_KEPT: usize = 64;
 
-/// Receives the changes of each entry, with the time by which the live member had applied it.
-pub(crate) type Observer<'a> = &'a mut dyn FnMut(&[Change], u64);
+/// Receives each applied entry, with the store after it and the time by which the live member had applied it.
+pub(crate) type Observer<'a> = &'a mut dyn FnMut(&Applied, &MvccStore, u64);
 
 /// Which records of the live member a replay compares.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -58,7 +58,8 @@ pub(crate) struct Replay {
     compactions: VecDeque<Compaction>,
     unwritten_bytes: usize,
     unpersisted_bytes: usize,
-    unpublished_bytes: usize,
+    /// Whether the published view has the keys. It is withdrawn before the next entry.
+    is_published: bool,
     writer: WriteBehind,
 }
 
@@ -85,10 +86,11 @@ impl Replay {
         if let Some(refusal) = refusal.into_inner() {
             return Err(refusal);
         }
-        let machine = loaded.map_err(|error| match error.is_local() {
+        let mut machine = loaded.map_err(|error| match error.is_local() {
             true => ArchiveError::local(error),
             false => ArchiveError::damaged(&base.name(), error),
         })?;
+        machine.store_mut().limit_compaction(SORTED_RECORDS);
         let mut replay = Self {
             machine,
             claim,
@@ -106,7 +108,7 @@ impl Replay {
             compactions: VecDeque::new(),
             unwritten_bytes: 0,
             unpersisted_bytes: 0,
-            unpublished_bytes: 0,
+            is_published: true,
             writer: WriteBehind::default(),
         };
         replay.compare_base(base, info)?;
@@ -321,6 +323,9 @@ impl Replay {
         let entry = at.and_then(|at| segment.entries.get(at));
         let entry =
             entry.ok_or_else(|| ArchiveError::damaged(name, "a mark lies beyond its entries"))?;
+        if std::mem::take(&mut self.is_published) {
+            self.machine.store_mut().withdraw_view();
+        }
         let applied = self.machine.apply(Entry {
             index: Index(self.index() + 1),
             term: Term(entry.term),
@@ -336,15 +341,19 @@ impl Replay {
         let Some(applied) = applied.map_err(failed)? else {
             return Ok(());
         };
-        observe(&applied.changes, time_ms);
-        let changed: usize = applied.changes.iter().map(|it| it.record.len()).sum();
-        self.unwritten_bytes += changed.max(entry.data.len()) + size_of::<Change>();
+        observe(&applied, self.machine.store(), time_ms);
+        let bytes = |it: &Change| it.record.len() + size_of::<Change>();
+        let changed: usize = applied.changes.iter().map(bytes).sum();
+        self.unwritten_bytes += changed.max(entry.data.len());
         if applied
             .effects
             .iter()
             .any(|it| matches!(it, Effect::Compacted { .. }))
         {
             self.compact()?;
+        } else if applied.unlisted_deletes() > 0 {
+            // A bulk delete holds the earlier index until it is written.
+            self.write()?;
         } else if self.unwritten_bytes >= WRITE_BYTES {
             self.start_write()?;
         }
@@ -381,6 +390,7 @@ impl Replay {
         self.start_write()?;
         self.finish_write()?;
         self.machine.publish();
+        self.is_published = true;
         Ok(())
     }
 
@@ -396,11 +406,6 @@ impl Replay {
         let persists = self.unpersisted_bytes >= PERSIST_BYTES;
         if persists {
             self.unpersisted_bytes = 0;
-        }
-        self.unpublished_bytes += sealed.bytes;
-        if self.unpublished_bytes >= PUBLISH_BYTES {
-            self.unpublished_bytes = 0;
-            self.machine.publish();
         }
         self.writer.start(self.machine.engine(), sealed, persists)
     }

@@ -131,7 +131,7 @@ impl Archive<'_> {
         for base in later {
             *pending = Some(base);
             let to_base = (Target::Newest, base.point.index);
-            self.advance(&mut replay, to_base, progress, &mut |_, _| {})?;
+            self.advance(&mut replay, to_base, progress, &mut |_, _, _| {})?;
             *pending = None;
             let read = self.read_base(&replay.claim, &base, progress);
             read.and_then(|(info, _)| replay.compare_base(&base, &info))
@@ -141,7 +141,7 @@ impl Archive<'_> {
             &mut replay,
             (Target::Newest, through),
             progress,
-            &mut |_, _| {},
+            &mut |_, _, _| {},
         )?;
         Ok(replay.hashes)
     }
@@ -191,7 +191,7 @@ impl Archive<'_> {
             &mut replay,
             (Target::Newest, live.index),
             &|_| {},
-            &mut |_, _| {},
+            &mut |_, _, _| {},
         )?;
         replay.compare_live(live)
     }

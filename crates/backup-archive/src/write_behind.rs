@@ -20,7 +20,7 @@ impl WriteBehind {
     ) -> Result<()> {
         debug_assert!(self.0.is_none());
         let write = move || {
-            engine.write(&sealed.batch)?;
+            sealed.write_in_parts(|part| engine.write(part))?;
             if persists {
                 engine.persist()?;
             }

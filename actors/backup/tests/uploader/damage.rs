@@ -8,6 +8,8 @@ use rusd_backup_archive::segment::{Entry, write_idle};
 use rusd_backup_archive::{
     Archive, Claim, Identities, KeyRange, LogObject, Objects, Recipients, Shape, Target,
 };
+use rusd_model::request;
+use rusd_proto::etcdserverpb as pb;
 use rusd_proto::ids::RequestId;
 use rusd_proto::request::encode;
 use std::io::Write;
@@ -271,6 +273,48 @@ fn history_has_compacted_changes_and_survives_a_merge_during_the_replay() {
             .collect::<Vec<_>>()
     );
     assert!(cluster.model.compacted > 2);
+}
+
+#[test]
+fn a_replay_deletes_in_bulk_and_its_history_has_each_deleted_key() {
+    const KEYS: u64 = 10_000;
+    let (store, scratch) = (Store::new(0), std::env::temp_dir());
+    let mut cluster = Cluster::new(&store, 1, config());
+    cluster.run(1_000, 0);
+    let operation = |key| pb::RequestOp {
+        request: put(key, 0, 0).put.map(pb::request_op::Request::RequestPut),
+    };
+    for first in (0..KEYS).step_by(1_000) {
+        cluster.commit(Some(request::txn(pb::TxnRequest {
+            success: (first..first + 1_000).map(operation).collect(),
+            ..pb::TxnRequest::default()
+        })));
+    }
+    cluster.commit(Some(request::delete(pb::DeleteRangeRequest {
+        key: "k".into(),
+        range_end: "l".into(),
+        prev_kv: false,
+    })));
+    cluster.commit(Some(put(999, 1, 0)));
+    cluster.run(3_000, 0);
+    cluster.check_newest();
+    let mut archive = Archive::open(&store, Identities::default(), &scratch).unwrap();
+    archive.verify(None, &|_| {}).unwrap();
+    let mut found = Vec::new();
+    let history = archive.history(&KeyRange::prefix("k999"), None, &|_| {}, &mut |change| {
+        found.push((
+            change.kv.mod_revision,
+            change.kv.key.to_vec(),
+            change.is_delete,
+        ));
+    });
+    history.unwrap();
+    let events = cluster.model.events().iter();
+    let events = events.filter(|it| it.key.starts_with(b"k999"));
+    let expected: Vec<_> = events
+        .map(|it| (it.revision, it.key.to_vec(), it.kv.is_none()))
+        .collect();
+    assert_eq!((found.len(), found), (23, expected));
 }
 
 #[test]
