@@ -14,7 +14,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
 
-/// Under pressure that large messages cause, waiting writes get a turn while less than this is in flight.
+/// Under memory pressure, waiting writes that it need not hold get a turn while less than this is in flight.
 const SMALL_WINDOW_COST: u64 = 64 << 10;
 /// All writes wait here while more committed entries are unapplied. At twice as many, Raft would refuse them.
 const UNAPPLIED_MAX: u64 = 2_500;
@@ -34,6 +34,8 @@ pub(crate) struct Gate {
     status: MemberStatus,
     applied: watch::Receiver<Index>,
     rations: Rations,
+    /// Each waiting write that adds data holds a clone.
+    growing: Arc<()>,
     started: Instant,
     /// The wall-clock time at `started`.
     started_us: u64,
@@ -58,6 +60,7 @@ impl Gate {
             status,
             applied,
             rations: Rations::new(memory),
+            growing: Arc::default(),
             started: Instant::now(),
             started_us: UNIX_EPOCH.elapsed().map_or(0, micros),
         })
@@ -88,6 +91,7 @@ impl Gate {
             METRICS.refused_by_memory.inc();
             return Err(Overload::WriteMemory.refuse());
         }
+        let _growing = weight.grows.then(|| Arc::clone(&self.growing));
         let mut waiter = {
             let mut state = self.lock();
             state.scheduler.set_members(members);
@@ -171,7 +175,7 @@ impl Gate {
     }
 
     /// Under the lowest memory pressure, waiting writes go one at a time. If large messages cause the pressure, that
-    /// applies to large writes only, and up to the last level.
+    /// applies to large writes only, and up to the last level. Deletes end a pressure, so they go on at any level.
     fn holds_queue(&self, state: &State) -> bool {
         if self.has_unapplied_over(UNAPPLIED_MAX) {
             return true;
@@ -180,10 +184,12 @@ impl Gate {
             return false;
         }
         let in_flight = state.scheduler.status().in_flight;
-        match self.rations.is_transient() {
-            true => in_flight >= SMALL_WINDOW_COST || self.is_held(Pressure::Full),
-            false => in_flight > 0 || self.is_held(Pressure::Slowed),
-        }
+        let (window, tolerated) = match Arc::strong_count(&self.growing) {
+            1 => (SMALL_WINDOW_COST, Pressure::Critical),
+            _ if self.rations.is_transient() => (SMALL_WINDOW_COST, Pressure::Full),
+            _ => (1, Pressure::Slowed),
+        };
+        in_flight >= window || self.is_held(tolerated)
     }
 
     /// Whether more committed entries than these are unapplied. Raft's own figure is cheaper to read, but is stale
@@ -395,5 +401,8 @@ mod tests {
         assert_eq!(refused.err(), Some(EtcdError::TooManyRequests));
         assert!(gate.try_enter(Weight::LEASE_GRANT).is_none());
         assert!(gate.enter(KEY, Weight::LEASE_REVOKE, 1).await.is_ok());
+        // It is too large for the express lane, and needs no timer.
+        let delete = Weight::LEASE_REVOKE.plus(32 << 10);
+        assert!(gate.enter(KEY, delete, 1).now_or_never().unwrap().is_ok());
     }
 }
