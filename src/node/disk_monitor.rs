@@ -22,6 +22,7 @@ use rusd_messages::cells::disk_status::DiskStatus;
 use rusd_messages::members::RaiseAlarm;
 use rusd_messages::metrics::{gauge, gauges};
 use rusd_messages::space::Refusal;
+use rusd_messages::watch::WatchDemand;
 use rusd_messages::{Clock, MemberId, MemberStatus, Port, Published, Reply, Writer, fatal};
 use rusd_mvcc::engine::{DiskReports, DiskSpace};
 use rusd_process::MemoryUse;
@@ -149,6 +150,7 @@ struct Monitor {
     published: Arc<ArcSwap<Published>>,
     raise_alarm: Port<RaiseAlarm>,
     connections: Arc<Connections>,
+    demand: Arc<WatchDemand>,
     last: Option<Plan>,
 }
 
@@ -189,6 +191,7 @@ impl DiskMonitor {
             views: graph.publications.views.clone(),
             published: graph.publications.published.clone(),
             raise_alarm: graph.ports.members.raise_alarm.clone(),
+            demand: graph.demand.clone(),
             last: None,
             connections: graph.connections.clone(),
         };
@@ -357,6 +360,9 @@ impl Monitor {
         self.limit_log(Some(&plan));
         self.size_snapshots(Some(&usage));
         self.limit_housekeeping(plan.verdict, plan.is_wanted);
+        if plan.verdict.is_short || MemoryUse::now().spare_bytes() == 0 {
+            self.demand.holds().end_compactions();
+        }
         let before = self.last.replace(plan);
         export(&usage, &plan);
         self.report(&usage, &plan, before);
@@ -387,9 +393,11 @@ impl Monitor {
         self.last = None;
     }
 
+    /// A member with watch streams asks for no snapshot, which would cancel its watchers as compacted.
     fn size_snapshots(&self, usage: Option<&Usage>) {
         let room = |it: &Usage| it.snapshot_room_bytes(MemoryUse::now().spare_bytes());
-        self.verdicts.set_snapshot_room_bytes(usage.map(room));
+        let room_bytes = usage.filter(|_| !self.demand.events()).map(room);
+        self.verdicts.set_snapshot_room_bytes(room_bytes);
         self.verdicts
             .set_data_bytes(usage.map(|it| it.logical_bytes));
     }

@@ -18,7 +18,7 @@ use rusd_messages::mvcc::{
 use rusd_messages::raft::EnginePersisted;
 use rusd_messages::ticker::{Ticker, Ticking};
 use rusd_messages::watch::Event;
-use rusd_messages::{Index, Moment, Port, Refused, Stop, Writer, receive};
+use rusd_messages::{Index, Moment, Port, Refused, Reply, Stop, Writer, receive};
 use rusd_proto::{EtcdError, RequestKind};
 use rusd_state::Applied;
 use rusd_state::lease::Leases;
@@ -38,6 +38,8 @@ pub struct Mvcc {
     pub(crate) applied: watch::Sender<Index>,
     pub(crate) writer: EngineWriter,
     pub(crate) hasher: CompactionHasher,
+    /// They wait for the removal of records that were held for watchers.
+    pub(crate) defragmentations: Vec<Reply<Result<(), EtcdError>>>,
     /// Its own port, for the end of an install.
     pub(crate) switched: Port<StateSwitched>,
     pub(crate) warning_apply: Duration,
@@ -97,6 +99,22 @@ impl Mvcc {
         let count = self.drive(|core, effects| core.apply(entries, observe, effects));
         if count > 0 {
             slow.batch(started.elapsed(), count, self.applied.borrow().0);
+        }
+    }
+
+    /// Starts the waiting defragmentations, unless they `await_removal` and a compaction still has records to remove.
+    fn defragment(&mut self, await_removal: bool) {
+        if self.defragmentations.is_empty() {
+            return;
+        }
+        let was_held = self.links.demand.holds().end_compactions();
+        if (await_removal || was_held) && self.core.machine().compaction_pending().is_some() {
+            return;
+        }
+        // Otherwise the copy would include records that a compaction has just removed.
+        self.drive(Core::flush);
+        for reply in std::mem::take(&mut self.defragmentations) {
+            self.writer.send(Work::Defragment { reply });
         }
     }
 
@@ -212,8 +230,10 @@ receive! { ticking Mvcc:
         actor.before_apply(&message.entries);
         actor.apply(message.entries);
     };
-    CompactStep => |actor, step, _context|
+    CompactStep => |actor, step, _context| {
         actor.drive(|core, effects| core.compact_step(step.max_records, effects));
+        actor.defragment(true);
+    };
     EngineWrote => |actor, wrote, _context| {
         actor.drive(|core, effects| core.engine_wrote(wrote.seq, effects));
         actor.apply(Vec::new());
@@ -227,9 +247,8 @@ receive! { ticking Mvcc:
     CheckLeases<Leases> => |actor, check, _context| check.answer(actor.core.machine().leases());
     DigestAt => |actor, wanted, _context| wanted.reply.send(actor.core.digest_at(wanted.index));
     Defragment => |actor, wanted, _context| {
-        // Otherwise the copy would include records that a compaction has just removed.
-        actor.drive(Core::flush);
-        actor.writer.send(Work::Defragment { reply: wanted.reply });
+        wanted.reply.wait_with(&mut actor.defragmentations);
+        actor.defragment(actor.defragmentations.len() > 1);
     };
     PinState<Pin> => |actor, wanted, _context| {
         if let Some(pinning) = actor.drive(Core::pin) {
@@ -243,6 +262,7 @@ receive! { ticking Mvcc:
     StateSwitched => |actor, switched, _context| {
         actor.drive(|core, effects| core.install(*switched.machine, switched.last_read, effects));
         switched.reply.send(());
+        actor.defragment(true);
     };
     Stop => |actor, stop, context| {
         actor.drive(Core::stop);

@@ -95,6 +95,7 @@ pub fn start(
     metrics::init();
     let store = machine.store_mut();
     store.enable_bulk_deletes(budget.store.bulk_delete_keys as u64);
+    store.limit_compaction(budget.store.compaction_records);
     store.limit_ring(budget.store.record_ring);
     let (applied, applied_index) = watch::channel(machine.applied().0);
     let publications = Publications {
@@ -130,7 +131,8 @@ pub fn start(
         publications: publications.clone(),
         applied,
         writer,
-        hasher: CompactionHasher::spawn(budget)?,
+        hasher: CompactionHasher::new(budget),
+        defragmentations: Vec::new(),
         switched: mailbox.port("mvcc_switched", 1),
         warning_apply: config.warning_apply,
         effects: Vec::new(),

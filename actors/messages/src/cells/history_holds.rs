@@ -127,9 +127,12 @@ impl HistoryHolds {
         self.lock().oldest_after_compactions()
     }
 
-    /// State machine: ends the holds after compactions.
-    pub fn end_compactions(&self) {
-        self.lock().compactions.clear();
+    /// Ends the holds after compactions, because their space is needed. Returns whether one has kept anything.
+    pub fn end_compactions(&self) -> bool {
+        let mut state = self.lock();
+        let kept_from = state.oldest_after_compactions();
+        state.compactions.clear();
+        kept_from.is_some()
     }
 
     /// Sets the storage quota. None if there is none.

@@ -91,7 +91,7 @@ impl WatchDemand {
         self.streams.store(streams, Ordering::Release);
     }
 
-    /// State machine: whether anybody is there to be told of events. It may change until they are
+    /// Whether anybody is there to be told of events. It may change until they are
     /// [`published`](Self::published).
     pub fn events(&self) -> bool {
         self.streams.load(Ordering::Acquire) > 0

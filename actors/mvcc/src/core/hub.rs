@@ -7,7 +7,7 @@ use super::Effect;
 use rusd_messages::cells::watch_demand::KeySpan;
 use rusd_messages::watch::{Committed, Lagged, RevisionEvents, WatchDemand};
 use rusd_proto::ids::Revision;
-use rusd_storage::{ReadAt, Views};
+use rusd_storage::{ReadAt, ReadView, Views};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -96,19 +96,25 @@ impl Hub {
     }
 
     /// Keeps what a compaction at `revision` would remove, until the hub says what it needs. Readers must not have
-    /// seen the compaction yet.
-    pub(super) fn hold_compacted(&self, revision: i64) {
-        let before = self.views.peek().compacted_revision().0;
-        self.demand
-            .holds()
-            .open_compaction(before.max(1)..=revision);
+    /// seen the compaction yet. A physical one ends those holds instead, whichever member has its caller.
+    pub(super) fn hold_compacted(&self, revision: i64, is_physical: bool) {
+        let (holds, before) = (
+            self.demand.holds(),
+            self.views.peek().compacted_revision().0,
+        );
+        match is_physical {
+            true => _ = holds.end_compactions(),
+            false => holds.open_compaction(before.max(1)..=revision),
+        }
         self.update_hold();
     }
 
-    /// Keeps nothing for slow watchers if the removal `is_urgent`, or the store is near its quota.
-    pub(super) fn before_removal(&self, is_urgent: bool) {
-        let holds = self.demand.holds();
-        if is_urgent || holds.is_near_quota(self.views.peek().sizes().used_bytes()) {
+    /// Keeps nothing for slow watchers if the store `needs_space`, or is near its quota.
+    pub(super) fn before_removal(&self, needs_space: impl FnOnce(&ReadView) -> bool) {
+        let (holds, view) = (self.demand.holds(), self.views.load());
+        if holds.kept_from().is_some()
+            && (holds.is_near_quota(view.sizes().used_bytes()) || needs_space(&view))
+        {
             holds.end_compactions();
         }
         self.update_hold();

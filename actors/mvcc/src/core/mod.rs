@@ -314,7 +314,7 @@ impl Core {
                     rejected: change.is_none(),
                 }),
                 Change::Compacted { revision, physical } => {
-                    self.hub.hold_compacted(revision.0);
+                    self.hub.hold_compacted(revision.0, physical);
                     outbox.compacted = Some(revision.0);
                     waits_for_removal = physical;
                     outbox.hash = self.machine.take_compaction_hash().or(outbox.hash.take());
@@ -399,9 +399,11 @@ impl Core {
 
     /// Removes up to `max_records` superseded records, or looks for as many.
     pub fn compact_step(&mut self, max_records: usize, effects: &mut Vec<Effect>) {
-        let needs_space = self.machine.alarms().has(AlarmType::Nospace);
-        self.hub
-            .before_removal(needs_space || !self.physical_compactions.is_empty());
+        let machine = &self.machine;
+        self.hub.before_removal(|view| {
+            machine.alarms().has(AlarmType::Nospace)
+                || machine.policy_view().load().is_near_history_bound(view)
+        });
         let step = match self.compaction_awaits_bulk_delete() {
             true => Ok(Default::default()),
             false => self.machine.compact_step(max_records),

@@ -6,7 +6,7 @@ use prost::Message;
 use rusd_messages::compactor::{CompactStepped, CompactionPending, RevisionAdvanced};
 use rusd_messages::lease::{LeaseChange, LeasesChanged};
 use rusd_messages::members::MembersChanged;
-use rusd_messages::mvcc::{Apply, CommittedEntry, Defragment, EntryKind};
+use rusd_messages::mvcc::{Apply, CommittedEntry, CompactStep, Defragment, EntryKind};
 use rusd_messages::raft::{Applied, ConfApplied, EnginePersisted};
 use rusd_messages::reader::Read;
 use rusd_messages::watch::{Committed, Compacted, Lagged, WatchDemand};
@@ -33,6 +33,7 @@ const BOUND: usize = 64;
 
 /// The actor, and what it says to whom.
 struct World {
+    engines: Arc<EngineDir>,
     ports: Ports,
     publications: Publications,
     demand: Arc<WatchDemand>,
@@ -46,7 +47,7 @@ struct World {
     members: Probe<MembersChanged>,
     _conf_applied: Probe<ConfApplied>,
     persisted: Probe<EnginePersisted>,
-    _stepped: Probe<CompactStepped>,
+    stepped: Probe<CompactStepped>,
     read: Probe<Read>,
     last_index: u64,
 }
@@ -57,7 +58,7 @@ impl World {
             kind: EngineKind::Redb,
             cache_bytes: 16 << 20,
         };
-        let engines = EngineDir::open(base, &options).unwrap();
+        let engines = Arc::new(EngineDir::open(base, &options).unwrap());
         let store = MvccStore::open(engines.engine(), MvccOptions::default()).unwrap();
         let machine = StateMachine::open(store).unwrap();
         let config = MvccConfig {
@@ -65,7 +66,7 @@ impl World {
             auto_defragment: false,
         };
         let setup = EngineSetup {
-            engines: engines.into(),
+            engines: engines.clone(),
             progress: Progress::default(),
             persist: PersistPolicy {
                 bytes: 1,
@@ -119,6 +120,7 @@ impl World {
         )
         .unwrap();
         let world = Self {
+            engines,
             ports,
             publications,
             demand,
@@ -132,7 +134,7 @@ impl World {
             members: members_probe,
             _conf_applied: conf_applied_probe,
             persisted: persisted_probe,
-            _stepped: stepped_probe,
+            stepped: stepped_probe,
             read: read_probe,
             last_index: 0,
         };
@@ -214,6 +216,16 @@ fn put(key: &str) -> InternalRaftRequest {
             key: key.to_owned().into(),
             value: "v".into(),
             ..Default::default()
+        }),
+        ..Default::default()
+    }
+}
+
+fn compact(revision: i64) -> InternalRaftRequest {
+    InternalRaftRequest {
+        compaction: Some(pb::CompactionRequest {
+            revision,
+            physical: false,
         }),
         ..Default::default()
     }
@@ -340,15 +352,8 @@ fn the_compactor_learns_the_revision_by_the_tick_and_of_a_compaction_at_once() {
             world.revision.wait(PATIENCE),
             Some(RevisionAdvanced { revision: 3 })
         );
-        let compact = InternalRaftRequest {
-            compaction: Some(pb::CompactionRequest {
-                revision: 3,
-                physical: false,
-            }),
-            ..Default::default()
-        };
         world
-            .apply(vec![compact])
+            .apply(vec![compact(3)])
             .remove(0)
             .wait()
             .unwrap()
@@ -371,6 +376,39 @@ fn a_defragmentation_begins_after_all_applied_entries_are_written() {
         assert_eq!(done.wait().unwrap(), Ok(()));
         let said = world.persisted.wait(PATIENCE).expect("it is persisted");
         assert_eq!(said.applied, Index(1));
+    });
+}
+
+#[test]
+fn a_defragmentation_ends_the_hold_for_watchers_and_waits_for_the_removal() {
+    with_actor(|world| {
+        world.demand.holds().narrow(0, None);
+        let revisions = ["k"; 5].map(|key| world.put(key));
+        world
+            .apply(vec![compact(revisions[4])])
+            .remove(0)
+            .wait()
+            .unwrap()
+            .unwrap();
+        world
+            .demand
+            .holds()
+            .narrow(revisions[4], Some(revisions[0]));
+        let (reply, done) = Reply::channel();
+        world.ports.defragment.tell(Defragment { reply }).unwrap();
+        let step = || {
+            let step = CompactStep { max_records: 100 };
+            world.ports.compact_step.tell(step).unwrap();
+            world.stepped.wait(PATIENCE).unwrap().finished
+        };
+        // The steps wait for the compaction's hash, which another thread computes.
+        let began = std::time::Instant::now();
+        while !step() {
+            assert!(began.elapsed() < PATIENCE, "the hold remains");
+        }
+        assert_eq!(done.wait().unwrap(), Ok(()));
+        let stored = MvccStore::open(world.engines.engine(), MvccOptions::default()).unwrap();
+        assert_eq!(stored.sizes().records, 1);
     });
 }
 
