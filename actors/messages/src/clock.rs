@@ -23,8 +23,7 @@ impl Clock {
 
     /// Milliseconds since the start.
     pub fn now_ms(self) -> u64 {
-        let passed = moment().saturating_sub(self.started);
-        u64::try_from(passed.as_millis()).unwrap_or(u64::MAX)
+        self.now_us() / 1000
     }
 
     /// Microseconds since the start.

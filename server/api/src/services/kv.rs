@@ -185,7 +185,7 @@ impl Kv<'_> {
         Ok((who, counted))
     }
 
-    /// Admits and reads a validated range. It repeats [`admit`](Self::admit), which spares each get a nested future.
+    /// Admits and reads a validated range.
     async fn read_up_to_date(
         self,
         caller: &Caller,
@@ -193,15 +193,7 @@ impl Kv<'_> {
         policies: &Enforcer,
         usage: &Usage,
     ) -> Result<pb::RangeResponse, EtcdError> {
-        if !request.serializable {
-            self.consensus().linearize().await?;
-        }
-        let who = self
-            .auth()
-            .authorize(caller, |may| may_read(may, request))
-            .await?;
-        let counted = usage.range(&request.key);
-        policies.limit(self.consensus(), (caller, &who), Request::Range(request))?;
+        let (who, counted) = self.admit(caller, request, policies, usage).await?;
         let response = self.read(caller, request).await?;
         counted.answered(&response);
         self.auth().confirm(&who).map(|()| response)

@@ -17,7 +17,7 @@ use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_state::kv::listing::{Listing, is_listing};
 use rusd_state::kv::validate;
-use rusd_storage::{At, PinnedView};
+use rusd_storage::{At, PinnedView, ReadAt};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -28,7 +28,8 @@ const LIST_BYTES_MIN: usize = 1 << 20;
 const PARTS_AHEAD: usize = 2;
 /// How long the task waits for its client in all.
 const CLIENT_WAIT_MAX: Duration = Duration::from_secs(1);
-/// The same while the rest does not fit in memory. The response then breaks off.
+/// The same while the rest does not fit in memory. The response then breaks off. The time starts anew with each
+/// part that the client takes, unless a compaction waits for the view.
 const SHORT_MEMORY_WAIT_MAX: Duration = Duration::from_secs(30);
 
 type Next = Result<Part<pb::RangeResponse>, EtcdError>;
@@ -183,6 +184,13 @@ impl Job {
                 waited += since.elapsed();
                 let Ok(acquired) = acquired else { continue };
                 permit = acquired.ok();
+                let compacted = Readers::of(&self.context)
+                    .views()
+                    .peek()
+                    .compacted_revision();
+                if compacted == list.view.compacted_revision() {
+                    waited = waited.min(CLIENT_WAIT_MAX);
+                }
             } else if !fits {
                 check_reply(bytes, 0)?;
             }
