@@ -105,8 +105,8 @@ struct Inner {
     gate: RwLock<()>,
     /// Held by whoever writes, or wants nobody to write.
     writing: Mutex<()>,
-    /// Why a flush failed. The kernel may have dropped the pages, so a later success would prove nothing.
-    flush_failure: OnceLock<String>,
+    /// Why a flush or a switch of engines failed. The kernel may have dropped the pages, so a later success would prove nothing.
+    failure: OnceLock<String>,
     /// It is the last field, so that it is released after the engine is dropped.
     lock: Mutex<Option<DirLock>>,
 }
@@ -118,13 +118,13 @@ impl Inner {
         self.dir.engine().persist().inspect_err(|error| {
             if !matches!(error, EngineError::Closed { .. }) {
                 tracing::error!(%error, "cannot flush the embedded store");
-                self.flush_failure.get_or_init(|| error.to_string());
+                self.failure.get_or_init(|| error.to_string());
             }
         })
     }
 
     fn check_flushes(&self) -> Result<(), EngineError> {
-        self.flush_failure.get().map_or(Ok(()), |failure| {
+        self.failure.get().map_or(Ok(()), |failure| {
             let reason = format!("a flush failed, so open the directory again: {failure}");
             Err(EngineError::fatal("backend", &self.data_dir, reason))
         })
@@ -145,7 +145,7 @@ impl Backend {
             data_dir: config.data_dir,
             gate: RwLock::new(()),
             writing: Mutex::new(()),
-            flush_failure: OnceLock::new(),
+            failure: OnceLock::new(),
             lock: Mutex::new(Some(lock)),
         });
         let (interval, flushed) = (
@@ -229,7 +229,7 @@ impl Backend {
         let _nobody_reads = self.inner.gate.write();
         // After a failure, `CURRENT` may name either engine. The next open would then drop all later writes.
         let retired = self.inner.dir.switch(rewrite).inspect_err(|error| {
-            self.inner.flush_failure.get_or_init(|| error.to_string());
+            self.inner.failure.get_or_init(|| error.to_string());
         })?;
         Ok(retired.destroy()?)
     }

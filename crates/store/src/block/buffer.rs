@@ -9,6 +9,8 @@ use std::{fmt, ptr, slice};
 
 /// 2 MiB. Registering a slab makes all of it resident, so a pool grows by small ones.
 const SLAB_FRAMES: usize = 512;
+/// The first slab is smaller, because an empty store needs no more.
+const FIRST_SLAB_FRAMES: usize = 64;
 /// A sub-pool takes so many frames from its parent at a time.
 const REFILL_FRAMES: usize = 32;
 
@@ -183,7 +185,10 @@ impl Frames {
             let left = parent.free.len().saturating_sub(REFILL_FRAMES.min(room));
             self.free.extend(parent.free.drain(left..));
         } else {
-            let count = SLAB_FRAMES.min(room);
+            let count = room.min(match self.mapped {
+                0 => FIRST_SLAB_FRAMES,
+                _ => SLAB_FRAMES,
+            });
             let slab = Arc::new(Slab::map(count));
             let frame = |at| Frame {
                 slab: slab.clone(),
