@@ -93,7 +93,7 @@ fn refuse(error: &ConfigError, only_checks: bool) -> ExitCode {
     ExitCode::from(u8::try_from(code).unwrap_or(1))
 }
 
-fn serve(config: Config, warnings: &[Warning]) -> ExitCode {
+fn serve(mut config: Config, warnings: &[Warning]) -> ExitCode {
     if let Err(error) = rusd_process::confine_stop_signals() {
         logging::early(
             LogLevel::Fatal,
@@ -113,15 +113,23 @@ fn serve(config: Config, warnings: &[Warning]) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+    let throwaway = match server::Throwaway::create(&mut config) {
+        Ok(throwaway) => throwaway,
+        Err(error) => {
+            error!(fatal = true, %error, "cannot create a temporary directory for --dev: set TMPDIR");
+            return ExitCode::FAILURE;
+        }
+    };
     let has_data = DataDir::has_data(&config.member.data_dir);
     info!(fields = %config.summary(has_data), "starting an etcd server");
     for warning in warnings {
         warn!("{warning}");
     }
     rusd_process::raise_open_files_limit();
-    // A second start would force another new cluster.
-    rusd_process::set_restartable(!config.cluster.force_new);
+    // A second start would force another new cluster, or get another temporary directory.
+    rusd_process::set_restartable(!config.cluster.force_new && !config.is_dev);
     let ended = server::run(config);
+    drop(throwaway);
     rusd_process::audit::flush();
     match ended {
         Ok(Ended::Signal(signal)) => {

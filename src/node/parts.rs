@@ -21,7 +21,7 @@ use rusd_peer::mixed::Visitor;
 use rusd_process::metrics::Facts;
 use rusd_raft::vetting::VettingConfig;
 use rusd_settings::{
-    AutoCompaction, Config, FeatureGates, Gate, Listen, MetricsDetail, ReportedVersion,
+    AutoCompaction, Config, FeatureGates, Gate, Listen, MetricsDetail, ReportedVersion, Urls,
 };
 use rusd_watch::WatchConfig;
 use std::collections::BTreeMap;
@@ -34,6 +34,7 @@ const LEASE_CHECKPOINT_INTERVAL_MS: u64 = 5 * 60 * 1000;
 
 /// Everything that is configured, by who needs it.
 pub(crate) struct Parts {
+    pub(crate) is_dev: bool,
     pub(crate) data_dir: PathBuf,
     /// The directory of the log, if it is not inside the data directory.
     pub(crate) wal_dir: Option<PathBuf>,
@@ -118,7 +119,7 @@ pub(super) struct RaftParts {
 /// What this member says of itself.
 pub(super) struct MembersParts {
     pub(super) name: String,
-    pub(super) client_urls: Vec<String>,
+    pub(super) client_urls: Urls,
     pub(super) cluster_version: ClusterVersion,
     pub(super) leader_priority: u32,
 }
@@ -140,13 +141,20 @@ pub(super) struct RequestParts {
 }
 
 impl Parts {
+    /// Takes over the URLs that the listeners for clients got. Their ports replace each advertised port 0.
+    pub(crate) fn listen_at(&mut self, client_urls: Urls, http_urls: Urls) {
+        let advertised = &mut self.node.actors.members.client_urls;
+        *advertised = advertised.with_ports_of(&client_urls);
+        (self.listen.client_urls, self.listen.client_http_urls) = (client_urls, http_urls);
+    }
+
     /// Takes a configuration apart. The log and `InitialRoot` have read their settings before.
     #[rustfmt::skip]
     pub(crate) fn of(config: Config) -> Self {
         let (request_timeout, local_address) = (config.request_timeout(), config.local_address());
         let Config {
             member, listen, tls, cluster, raft, log, storage, compaction, limits, auth, watch, logging: _, operations,
-            values, metrics, gates, reported_version, is_version_given, backup, usage, as_given: _,
+            values, metrics, gates, reported_version, is_version_given, backup, usage, as_given: _, is_dev,
         } = config;
         let (has_console, memory_limit_bytes) = (listen.has_console, limits.memory_bytes);
         let auto_membership = cluster.auto_membership.clone();
@@ -183,6 +191,7 @@ impl Parts {
             peers,
         };
         Self {
+            is_dev,
             data_dir,
             wal_dir,
             listen,
@@ -459,7 +468,7 @@ fn members_parts(
     MembersParts {
         leader_priority,
         name: name.to_owned(),
-        client_urls: cluster.advertise_client_urls.to_strings(),
+        client_urls: cluster.advertise_client_urls.clone(),
         cluster_version: ClusterVersion {
             major: 3,
             minor: version.minor().into(),

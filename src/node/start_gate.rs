@@ -98,9 +98,10 @@ impl Gate {
         }
     }
 
-    /// The peer port accepts on these listeners from now on.
-    pub(crate) fn open(&self, listeners: &Urls) {
-        (self.opened).get_or_init(|| (Instant::now(), listen_time(listeners)));
+    /// The peer port accepts on these listeners from now on. With None, a sole member waits for no caller.
+    pub(crate) fn open(&self, listeners: Option<&Urls>) {
+        let time = listeners.map_or(Duration::ZERO, listen_time);
+        (self.opened).get_or_init(|| (Instant::now(), time));
     }
 
     /// A member that is embedded in another program has no port to listen on.

@@ -83,7 +83,7 @@ pub fn prepare(
         config: MembersConfig {
             member,
             name: name.clone(),
-            client_urls: client_urls.clone(),
+            client_urls: client_urls.to_strings(),
             incarnation,
             pinner,
             cluster_version,

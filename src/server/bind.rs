@@ -33,6 +33,23 @@ pub(super) struct Bound {
     pub(super) tls: Option<Arc<Handshakes>>,
 }
 
+impl Bound {
+    fn new(urls: Vec<EtcdUrl>, socket: Listener, tls: Option<Arc<Handshakes>>) -> Self {
+        let urls: Vec<_> = urls.iter().map(|url| url.or_port(socket.port())).collect();
+        Self {
+            urls: urls.into(),
+            socket,
+            tls,
+        }
+    }
+}
+
+/// The URLs of listeners, with the ports that they got.
+pub(super) fn urls_of(listeners: &[Bound]) -> Urls {
+    let urls = listeners.iter().flat_map(|it| it.urls.iter().cloned());
+    Urls::from(urls.collect::<Vec<_>>())
+}
+
 pub(super) fn announce(urls: &Urls, traffic: &str) {
     for url in urls {
         match url.scheme().is_tls() {
@@ -138,22 +155,21 @@ fn bind_each(
             url.port() != Some(0) && other.bind_address() == url.bind_address()
         };
         let twin = secure.extract_if(.., is_twin).next();
-        bound.push(Bound {
-            socket: bind(flag, &url, sockets)?,
-            tls: twin.as_ref().and_then(|_| handshakes(true)),
-            urls: Urls::from(twin.into_iter().chain([url]).collect::<Vec<_>>()),
-        });
+        let socket = bind(flag, &url, sockets)?;
+        let tls = twin.as_ref().and_then(|_| handshakes(true));
+        bound.push(Bound::new(
+            twin.into_iter().chain([url]).collect(),
+            socket,
+            tls,
+        ));
     }
     for url in secure {
         let tls = handshakes(false).ok_or_else(|| ServeError::Url {
             url: url.to_string(),
             reason: "there is no certificate".to_owned(),
         })?;
-        bound.push(Bound {
-            socket: bind(flag, &url, sockets)?,
-            tls: Some(tls),
-            urls: Urls::from(vec![url]),
-        });
+        let socket = bind(flag, &url, sockets)?;
+        bound.push(Bound::new(vec![url], socket, Some(tls)));
     }
     Ok(bound)
 }

@@ -7,20 +7,23 @@ mod directory;
 mod disk_waits;
 mod dispatch;
 mod error;
+mod greeting;
 mod insight;
 mod launch;
 mod limits;
 pub mod proxy;
 mod restore;
 mod runtimes;
+mod throwaway;
 
 pub use check::check_files;
 pub use error::ServeError;
+pub use throwaway::Throwaway;
 
 use crate::node::{InitialRoot, Membership, Node, NodeError, Parts, StartGate};
 use crate::operations::Operations;
 use accept::{DRAIN_TIMEOUT, Server, UNARY_DRAIN_TIMEOUT};
-use bind::bind_all;
+use bind::{bind_all, urls_of};
 use futures_util::future::{Either, FutureExt, OptionFuture, join, select};
 use launch::{Held, membership_error};
 use runtimes::{Runtimes, runtime};
@@ -137,7 +140,7 @@ fn caught(signal: Result<io::Result<StopSignal>, JoinError>) -> Result<StopSigna
 
 /// Serves until something ends it.
 async fn serve(
-    (parts, budget): (Parts, &'static MemoryBudget),
+    (mut parts, budget): (Parts, &'static MemoryBudget),
     compared: insight::Compared,
     root: Option<Arc<InitialRoot>>,
     locked: Held,
@@ -147,12 +150,13 @@ async fn serve(
 ) -> Result<Ended, ServeError> {
     let tls = Endpoints::load(&parts.tls, &parts.listen)?;
     let (mut listeners, options, origins) = bind_all(parts.listen.clone(), &tls, budget)?;
+    parts.listen_at(urls_of(&listeners.client), urls_of(&listeners.client_http));
     let setup = insight::setup(&parts, &origins, compared);
     let mut server = Server::new(options, clients);
     let operations = Operations::start(parts.operations, budget)?;
     let connector = tls.connector.with_local_address(parts.local_address);
     let gate = parts.node.start_gate();
-    gate.open(&parts.listen.peer_urls);
+    gate.open((!parts.is_dev).then_some(&parts.listen.peer_urls));
     let launch = locked.start(gate.clone(), &connector)?;
     let copy = rusd_disk::witness::is_copy(&parts.data_dir).then_some(&*gate);
     let (membership, joined) = (launch.membership(), Arc::new(OnceLock::new()));
@@ -200,6 +204,7 @@ async fn serve(
             info!("ready to serve client requests");
             server.serve_clients(listeners, &parts.listen, node.grpc(), &http);
             rusd_process::notify_service_manager(ServiceState::Ready);
+            greeting::greet(&parts.listen, &parts.data_dir, parts.is_dev);
             end.comes().await?
         }
     };

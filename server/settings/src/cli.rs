@@ -11,7 +11,7 @@ use clap::builder::ValueParser;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use super::error::ConfigError;
-use super::flags::{self, Alias, CONFIG_FILE_FLAG, CONFIG_FLAG, LEGACY, Section};
+use super::flags::{self, Alias, CONFIG_FILE_FLAG, CONFIG_FLAG, DEV_FLAG, LEGACY, Section};
 use super::literal::parse_bool;
 use super::value::Kind;
 
@@ -43,7 +43,7 @@ pub struct GivenFlag {
 
 /// Whether a flag takes the next word when it has no `=`.
 fn takes_next_word(name: &str) -> bool {
-    if name == "version" || LEGACY.contains(&name) {
+    if matches!(name, "version" | DEV_FLAG) || LEGACY.contains(&name) {
         return false;
     }
     match flags::find_alias(name) {
@@ -182,7 +182,7 @@ fn is_known(name: &str) -> bool {
     flags::find(name).is_some()
         || flags::find_alias(name).is_some()
         || LEGACY.contains(&name)
-        || matches!(name, "version" | CONFIG_FLAG | CONFIG_FILE_FLAG)
+        || matches!(name, "version" | DEV_FLAG | CONFIG_FLAG | CONFIG_FILE_FLAG)
 }
 
 /// An error that ends with how to get help.
@@ -258,6 +258,10 @@ pub(super) fn documented_command() -> Command {
         )
         .next_help_heading("General")
         .arg(arg("version", Kind::Bool).help("Print the version and exit."))
+        .arg(arg(DEV_FLAG, Kind::Bool).help(
+            "Run a throwaway server for tests: a free loopback port, no syncs, and a temporary directory that is \
+             deleted at the exit. Prints its URL on standard output.",
+        ))
         .arg(arg(CONFIG_FLAG, Kind::Text).help(
             "Path to a TOML configuration file. Environment variables and flags override it.",
         ))

@@ -8,6 +8,7 @@ rusd is a drop-in replacement for the etcd v3 server.
 
 Usage: rusd [check-config] [flags]
 
+  --dev                               Throwaway server for tests
   --config FILE                       TOML configuration file
   --name NAME                         Name of this member
   --data-dir DIR                      Data directory

@@ -28,6 +28,7 @@ mod changes;
 mod choice;
 pub(crate) mod cli;
 pub mod cluster;
+mod dev;
 mod discovery;
 pub mod duration;
 mod environment;
@@ -134,8 +135,14 @@ pub fn load_with(
             &given, &env,
         )?))),
         Request::Run(given) => {
+            let is_dev =
+                |it: &GivenFlag| it.name == flags::DEV_FLAG && parse_bool(&it.value) == Ok(true);
+            let is_dev = given.iter().any(is_dev);
             let mut settings = layers::settle(given, &env, read)?;
-            let config = build::build(&mut settings)?;
+            let config = match is_dev {
+                true => dev::build(&mut settings)?,
+                false => build::build(&mut settings)?,
+            };
             Ok(Action::Serve(Box::new(config), settings.warnings))
         }
     }

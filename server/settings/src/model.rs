@@ -19,6 +19,8 @@ pub use super::version::ReportedVersion;
 /// Everything that is configured.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Config {
+    /// `--dev`. The program then replaces the data directory by a temporary one.
+    pub is_dev: bool,
     /// This member: its name and directories.
     pub member: Member,
     /// What to listen on, and what a connection may do.
@@ -316,6 +318,8 @@ choice! {
 choice! {
     /// Forms of a log line.
     LogFormat {
+        /// Short lines if all outputs are terminals whose windows have a size, and otherwise JSON.
+        Auto = "auto",
         /// One JSON object.
         Json = "json",
         /// Tab-separated, as etcd prints it.

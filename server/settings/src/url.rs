@@ -102,6 +102,14 @@ impl EtcdUrl {
         }
     }
 
+    /// With `port` in the place of port 0.
+    pub fn or_port(&self, port: Option<u16>) -> Self {
+        match (&self.address, port) {
+            (Address::Tcp { host, port: 0 }, Some(port)) => Self::tcp(self.scheme, host, port),
+            _ => self.clone(),
+        }
+    }
+
     /// The socket; none for TCP.
     pub fn unix_path(&self) -> Option<&Path> {
         match &self.address {
@@ -263,6 +271,16 @@ impl Urls {
     /// The first, if any.
     pub fn first(&self) -> Option<&EtcdUrl> {
         self.0.first()
+    }
+
+    /// Replaces each port 0 by that of a listener: one with the same scheme and host, if there is any.
+    pub fn with_ports_of(&self, listeners: &Self) -> Self {
+        let resolve = |url: &EtcdUrl| {
+            let distance = |it: &&EtcdUrl| (it.scheme != url.scheme, it.host() != url.host());
+            let tcp = listeners.iter().filter(|it| it.port().is_some());
+            url.or_port(tcp.min_by_key(distance).and_then(EtcdUrl::port))
+        };
+        Self::from(self.iter().map(resolve).collect::<Vec<_>>())
     }
 
     /// Every URL as text, in order.

@@ -50,6 +50,7 @@ pub(super) const ROOMS: &[Room] = &[
             "serde",
             "serde_json",
             "signal-hook",
+            "terminal_size",
             "thiserror",
             "tokio",
             "tracing",

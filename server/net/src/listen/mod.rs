@@ -147,6 +147,14 @@ impl Listener {
         })
     }
 
+    /// The port that it got. None for a Unix socket.
+    pub fn port(&self) -> Option<u16> {
+        match self {
+            Self::Tcp(listener) => listener.local_addr().ok().map(|it| it.port()),
+            Self::Unix(..) => None,
+        }
+    }
+
     /// The address it got, for logs.
     pub fn describe(&self) -> String {
         match self {

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::time::SystemTime;
 
-use super::timestamp::push_rfc3339_micros;
+use super::timestamp::{push_rfc3339_micros, time_of_day};
 use rusd_settings::{LogFormat, LogLevel};
 
 /// The most bytes of a message or of one field's text. What is longer is cut: a request of a megabyte is no log line.
@@ -87,6 +87,7 @@ impl Line {
     /// Appends the line and its end to `out`.
     pub(super) fn render(&self, format: LogFormat, out: &mut String) {
         match format {
+            LogFormat::Auto => self.render_short(out),
             LogFormat::Json => self.render_json(out),
             LogFormat::Console => self.render_console(out),
             LogFormat::Text => self.render_text(out),
@@ -137,6 +138,18 @@ impl Line {
         if !self.fields.is_empty() {
             out.push('}');
         }
+    }
+
+    /// For a person: without the date, the caller and the whole configuration.
+    fn render_short(&self, out: &mut String) {
+        let (time, level) = (time_of_day(self.time), self.level.as_str());
+        let mut line = format!("{time} {level:5} {}", cut(&self.message));
+        for field in &self.fields {
+            if let Field::Pair(name, json) = field {
+                let _ = write!(line, " {name}={}", bare_if_plain(json));
+            }
+        }
+        out.push_str(&one_line(&line));
     }
 
     fn render_text(&self, out: &mut String) {

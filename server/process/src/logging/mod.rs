@@ -29,6 +29,7 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 
+use terminal_size::terminal_size_of;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt as _;
@@ -39,7 +40,7 @@ use format::{Formatter, Threshold};
 use line::Line;
 use queue::Queue;
 pub(crate) use rotate::RotatingFile;
-use rusd_settings::{LogFormat, LogLevel, Logging};
+use rusd_settings::{LogFormat, LogLevel, LogOutput, Logging};
 pub(crate) use timestamp::push_rfc3339_micros;
 
 /// How long [`flush`] waits. Longer would turn a stuck disk into a stuck shutdown.
@@ -69,6 +70,7 @@ struct Installed {
     queue: Queue,
     filter: reload::Handle<Targets, Registry>,
     threshold: Threshold,
+    format: LogFormat,
 }
 
 static INSTALLED: OnceLock<Installed> = OnceLock::new();
@@ -92,12 +94,13 @@ pub fn init(config: &Logging) -> Result<Guard, LogError> {
         outputs,
         rotation,
     } = config;
-    let queue = Queue::start(outputs, *rotation, *format)?;
+    let format = settled(*format, outputs);
+    let queue = Queue::start(outputs, *rotation, format)?;
     let threshold = Threshold::new(*level);
     let (filter, handle) = reload::Layer::new(targets(*level));
     let lines = tracing_subscriber::fmt::layer()
         .with_ansi(false)
-        .event_format(Formatter::new(*format, threshold.clone()))
+        .event_format(Formatter::new(format, threshold.clone()))
         .with_writer(queue.clone());
     tracing_subscriber::registry()
         .with(filter)
@@ -108,9 +111,30 @@ pub fn init(config: &Logging) -> Result<Guard, LogError> {
         queue,
         filter: handle,
         threshold,
+        format,
     };
     INSTALLED.set(installed).map_err(|_| LogError::AlreadySet)?;
     Ok(Guard(()))
+}
+
+/// `auto` stays only where a person reads. Programs that run a server in a terminal give it no size, and parse JSON.
+fn settled(format: LogFormat, outputs: &[LogOutput]) -> LogFormat {
+    let has_window = |output: &LogOutput| match output {
+        LogOutput::Stderr => terminal_size_of(io::stderr()).is_some(),
+        LogOutput::Stdout => terminal_size_of(io::stdout()).is_some(),
+        LogOutput::Journal | LogOutput::File(_) => false,
+    };
+    match format == LogFormat::Auto && !outputs.iter().all(has_window) {
+        true => LogFormat::Json,
+        false => format,
+    }
+}
+
+/// Shows a text between the lines of the log, if that has the short form for a terminal.
+pub fn tell_terminal(text: &str) {
+    if let Some(installed) = INSTALLED.get().filter(|it| it.format == LogFormat::Auto) {
+        installed.queue.push(tracing::Level::INFO, text.into());
+    }
 }
 
 /// Changes the level of the running log.
@@ -136,7 +160,7 @@ pub fn flush() {
     }
 }
 
-/// Writes one line to standard error at once, as JSON: for what goes wrong before the log is set up.
+/// Writes one line to standard error at once, in the default format: for what goes wrong before the log is set up.
 #[track_caller]
 pub fn early(level: LogLevel, message: &str, fields: &[(&str, &str)]) {
     let location = Location::caller();
@@ -150,7 +174,10 @@ pub fn early(level: LogLevel, message: &str, fields: &[(&str, &str)]) {
         line.text_field(name, value);
     }
     let mut rendered = String::new();
-    line.render(LogFormat::Json, &mut rendered);
+    line.render(
+        settled(LogFormat::Auto, &[LogOutput::Stderr]),
+        &mut rendered,
+    );
     // There is nowhere left to report that standard error is gone.
     let _ = io::stderr().write_all(rendered.as_bytes());
 }

@@ -180,7 +180,7 @@ impl Queue {
     }
 
     /// Queues a line, or drops and counts it.
-    fn push(&self, level: Level, line: Vec<u8>) {
+    pub(super) fn push(&self, level: Level, line: Vec<u8>) {
         let bytes = line.len();
         let waiting = self.state.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
         if waiting + bytes > QUEUED_BYTES_MAX

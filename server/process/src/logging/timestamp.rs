@@ -18,6 +18,11 @@ pub(crate) fn push_rfc3339_micros(time: SystemTime, out: &mut String) {
     let _ = write!(out, "{:.6}", timestamp(time));
 }
 
+/// `07:16:05Z`.
+pub(super) fn time_of_day(time: SystemTime) -> String {
+    timestamp(time).strftime("%H:%M:%SZ").to_string()
+}
+
 /// `2026-11-21T07-16-05.506`, which a file name may contain and which sorts by time.
 pub(super) fn for_file_name(time: SystemTime) -> String {
     timestamp(time)

@@ -26,7 +26,7 @@ pub(super) fn logging(settings: &mut Settings) -> Result<Logging, ConfigError> {
     Ok(Logging {
         level: settings.get("log-level")?,
         format: LogFormat::of_word(&settings.get::<String>("log-format")?)
-            .unwrap_or(LogFormat::Json),
+            .unwrap_or(LogFormat::Auto),
         outputs,
         rotation,
     })

@@ -43,6 +43,7 @@ pub(super) fn build(settings: &mut Settings) -> Result<Config, ConfigError> {
     let reported_version =
         reported_version.map_err(|reason| settings.bad("report-version", reason))?;
     let mut config = Config {
+        is_dev: false,
         member,
         listen,
         tls,

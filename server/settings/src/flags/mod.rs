@@ -130,6 +130,8 @@ pub fn all() -> impl Iterator<Item = &'static Flag> {
 
 /// The flag that names `rusd.toml`.
 pub(crate) const CONFIG_FLAG: &str = "config";
+/// It has no variable or key, so that only a command line makes a server delete its data.
+pub(crate) const DEV_FLAG: &str = "dev";
 
 /// The flag that names etcd's own configuration file.
 pub(crate) const CONFIG_FILE_FLAG: &str = "config-file";

@@ -1,0 +1,185 @@
+package operations
+
+import (
+	"bufio"
+	"encoding/json"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	h "rusd/tests/harness"
+)
+
+// devCommand runs in a process group that ends with the test. It finds rusd on the PATH, and has tmp as its TMPDIR.
+func devCommand(t *testing.T, tmp, program string, args ...string) *exec.Cmd {
+	if h.SelfCheck() {
+		t.Skip("etcd has no --dev")
+	}
+	cmd := exec.Command(program, args...)
+	cmd.Env = append(h.CleanEnv(), "TMPDIR="+tmp, "PATH="+filepath.Dir(h.SubjectBin())+":"+os.Getenv("PATH"))
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	t.Cleanup(func() {
+		if cmd.Process != nil {
+			_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
+			_ = cmd.Wait()
+		}
+	})
+	return cmd
+}
+
+func firstLine(t *testing.T, cmd *exec.Cmd) string {
+	stdout := h.Need(cmd.StdoutPipe())(t)
+	h.Check(t, cmd.Start())
+	return strings.TrimSpace(h.Need(bufio.NewReader(stdout).ReadString('\n'))(t))
+}
+
+func devDirectories(tmp string) []string { return h.Must(filepath.Glob(tmp + "/rusd-dev-*")) }
+
+// mustBeNew writes to the server, which must be empty and advertise this URL.
+func mustBeNew(t *testing.T, url string) {
+	conn := h.Need(h.Dial(strings.TrimPrefix(url, "http://")))(t)
+	defer conn.Close()
+	put := h.Need(pb.NewKVClient(conn).Put(t.Context(), &pb.PutRequest{Key: []byte("k")}))(t)
+	members := h.Need(pb.NewClusterClient(conn).MemberList(t.Context(), &pb.MemberListRequest{}))(t).Members
+	if put.Header.Revision != 2 || len(members) != 1 || strings.Join(members[0].ClientURLs, ",") != url {
+		t.Errorf("%s: revision %d, members %v", url, put.Header.Revision, members)
+	}
+}
+
+func TestDevServersShareNothingAndLeaveNothing(t *testing.T) {
+	tmp := t.TempDir()
+	h.Check(t, os.MkdirAll(tmp+"/rusd-dev-of-a-user/data", 0o700))
+	killed := devCommand(t, tmp, h.SubjectBin(), "--dev")
+	firstLine(t, killed)
+	h.Check(t, killed.Process.Kill())
+	_ = killed.Wait()
+	abandoned := h.Must(filepath.Glob(tmp + "/rusd-dev-??????"))[0]
+	servers := make([]*exec.Cmd, h.Size(4, 50))
+	var started sync.WaitGroup
+	for n := range servers {
+		servers[n] = devCommand(t, tmp, h.SubjectBin(), "--dev")
+		started.Go(func() { mustBeNew(t, firstLine(t, servers[n])) })
+	}
+	started.Wait()
+	h.Check(t, h.UntilCount(h.Patience, "directories removed", 1, func() int64 {
+		return int64(1 - len(h.Must(filepath.Glob(abandoned))))
+	}))
+	if found := devDirectories(tmp); len(found) != len(servers)+1 {
+		t.Errorf("%d servers have %v", len(servers), found)
+	}
+	for n, server := range servers {
+		h.Check(t, server.Process.Signal([]syscall.Signal{syscall.SIGTERM, syscall.SIGINT}[n%2]))
+		_ = server.Wait()
+	}
+	if found := devDirectories(tmp); len(found) != 1 || !strings.HasSuffix(found[0], "of-a-user") {
+		t.Errorf("left: %v", found)
+	}
+}
+
+func TestOnlyATerminalWithASizeGetsAReadableStart(t *testing.T) {
+	for command, isReadable := range map[string]bool{
+		"stty rows 24 cols 80; exec rusd --dev":                   true,
+		"stty rows 0 cols 0; exec rusd --dev":                     false,
+		"stty rows 24 cols 80; exec rusd --dev --log-format=json": false,
+	} {
+		cmd := devCommand(t, t.TempDir(), "script", "--quiet", "--command", command, "/dev/null")
+		cmd.Env = append(cmd.Env, "SHELL=/bin/sh")
+		keyboard, screen := h.Need(cmd.StdinPipe())(t), h.Need(cmd.StdoutPipe())(t)
+		h.Check(t, cmd.Start())
+		url, log := "", ""
+		for lines := bufio.NewScanner(screen); lines.Scan(); {
+			line := strings.TrimPrefix(lines.Text(), "^C")
+			if strings.HasPrefix(line, "http://") {
+				url = line
+				h.Need(keyboard.Write([]byte{3}))(t)
+			} else if log += line + "\n"; line != "" && json.Valid([]byte(line)) == isReadable {
+				t.Errorf("%s: %s", command, line)
+			}
+		}
+		if url == "" || !strings.Contains(log, url) || strings.Contains(log, "Console   "+url+"/ui/") != isReadable {
+			t.Errorf("%s: the URL is %q, and the log:\n%s", command, url, log)
+		}
+	}
+}
+
+// recipe is the first block in this language on the page about testing.
+func recipe(language string) []byte {
+	page := h.Must(os.ReadFile(filepath.Join(h.Root(), "docs/reference/testing.md")))
+	return regexp.MustCompile("(?s)```" + language + "\n(.*?)```").FindSubmatch(page)[1]
+}
+
+func runRecipe(t *testing.T, files map[string][]byte, script string, env ...string) (dir string) {
+	dir = t.TempDir()
+	for name, content := range files {
+		h.Check(t, os.WriteFile(filepath.Join(dir, name), content, 0o600))
+	}
+	cmd := devCommand(t, dir, "bash", "-e", "-c", script)
+	cmd.Dir, cmd.Env = dir, append(cmd.Env, env...)
+	if output, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, output)
+	}
+	return dir
+}
+
+func TestTheRecipesForTestsRun(t *testing.T) {
+	t.Run("go", func(t *testing.T) {
+		files := map[string][]byte{"app_test.go": recipe("go")}
+		runRecipe(t, files, `go -C "$ROOT/tests/go" test -vet=off -v "$PWD/app_test.go" | grep 'PASS: TestGreeting'`, "ROOT="+h.Root())
+	})
+	t.Run("python", func(t *testing.T) {
+		runRecipe(t, map[string][]byte{"app.py": recipe("python")}, "python3 -m unittest app.Greeting.test_put", "no_proxy=*")
+	})
+	t.Run("rust", func(t *testing.T) {
+		files := map[string][]byte{"app.rs": recipe("rust")}
+		runRecipe(t, files, `(cd "$ROOT" && rustc --edition=2024 --test -o "$OLDPWD/app" "$OLDPWD/app.rs"); ./app`, "ROOT="+h.Root())
+	})
+	t.Run("job", func(t *testing.T) {
+		_, script, _ := strings.Cut(string(recipe("yaml")), "run: |\n")
+		variables := h.Need(os.ReadFile(runRecipe(t, nil, script, "GITHUB_ENV=variables") + "/variables"))(t)
+		mustBeNew(t, strings.TrimSpace(strings.TrimPrefix(string(variables), "ETCDCTL_ENDPOINTS=")))
+	})
+}
+
+const envtest = `package app
+
+import (
+	"testing"
+
+	core "k8s.io/api/core/v1"
+	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/envtest"
+)
+
+func TestNamespace(t *testing.T) {
+	environment := &envtest.Environment{}
+	config, err := environment.Start()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer environment.Stop()
+	api, err := client.New(config, client.Options{})
+	if err == nil {
+		err = api.Create(t.Context(), &core.Namespace{ObjectMeta: meta.ObjectMeta{Name: "app"}})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+`
+
+func TestEnvtestRunsOnRusd(t *testing.T) {
+	if testing.Short() {
+		t.Skip("compiles Kubernetes' client; needs scripts/helm.sh tools")
+	}
+	setup := "go mod init app; go get sigs.k8s.io/controller-runtime@v0.22.1; go mod tidy\n"
+	assets := "KUBEBUILDER_ASSETS=" + filepath.Join(h.Root(), "target/helm/bin")
+	runRecipe(t, map[string][]byte{"app_test.go": []byte(envtest)}, setup+string(recipe("sh")), assets)
+}
