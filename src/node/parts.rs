@@ -142,7 +142,7 @@ pub(super) struct RequestParts {
 
 impl Parts {
     /// Takes over the URLs that the listeners for clients got. Their ports replace each advertised port 0.
-    pub(crate) fn listen_at(&mut self, client_urls: Urls, http_urls: Urls) {
+    pub(crate) fn listen_at(&mut self, [client_urls, http_urls]: [Urls; 2]) {
         let advertised = &mut self.node.actors.members.client_urls;
         *advertised = advertised.with_ports_of(&client_urls);
         (self.listen.client_urls, self.listen.client_http_urls) = (client_urls, http_urls);

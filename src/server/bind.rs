@@ -44,12 +44,6 @@ impl Bound {
     }
 }
 
-/// The URLs of listeners, with the ports that they got.
-pub(super) fn urls_of(listeners: &[Bound]) -> Urls {
-    let urls = listeners.iter().flat_map(|it| it.urls.iter().cloned());
-    Urls::from(urls.collect::<Vec<_>>())
-}
-
 pub(super) fn announce(urls: &Urls, traffic: &str) {
     for url in urls {
         match url.scheme().is_tls() {
@@ -65,6 +59,16 @@ pub(super) struct Listeners {
     pub(super) client_http: Vec<Bound>,
     pub(super) metrics: Vec<Bound>,
     pub(super) peer: Vec<Bound>,
+}
+
+impl Listeners {
+    /// The URLs for clients, and those for HTTP only, with the ports that they got.
+    pub(super) fn client_urls(&self) -> [Urls; 2] {
+        [&self.client, &self.client_http].map(|listeners| {
+            let urls = listeners.iter().flat_map(|it| it.urls.iter().cloned());
+            Urls::from(urls.collect::<Vec<_>>())
+        })
+    }
 }
 
 /// Binds every address before anything is started, so that a port that is taken changes nothing.

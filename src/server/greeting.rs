@@ -1,4 +1,4 @@
-//! What a server says once it serves: its URL for the program that started it, and a first step for a person.
+//! What a server says once it serves: to its service manager, to a test that has started it, and to a person.
 
 use rusd_proto::shell;
 use rusd_settings::{BindAddress, EtcdUrl, Listen};
@@ -11,6 +11,7 @@ const DEFAULT_ENDPOINTS: [&str; 2] = ["http://localhost:2379", "http://127.0.0.1
 
 /// `listen` has the ports that were bound.
 pub(super) fn greet(listen: &Listen, data_dir: &Path, is_dev: bool) {
+    rusd_process::notify_service_manager(rusd_process::ServiceState::Ready);
     let Some(endpoint) = listen.client_urls.first().map(reachable) else {
         return;
     };

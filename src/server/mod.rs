@@ -23,7 +23,7 @@ pub use throwaway::Throwaway;
 use crate::node::{InitialRoot, Membership, Node, NodeError, Parts, StartGate};
 use crate::operations::Operations;
 use accept::{DRAIN_TIMEOUT, Server, UNARY_DRAIN_TIMEOUT};
-use bind::{bind_all, urls_of};
+use bind::bind_all;
 use futures_util::future::{Either, FutureExt, OptionFuture, join, select};
 use launch::{Held, membership_error};
 use runtimes::{Runtimes, runtime};
@@ -150,7 +150,7 @@ async fn serve(
 ) -> Result<Ended, ServeError> {
     let tls = Endpoints::load(&parts.tls, &parts.listen)?;
     let (mut listeners, options, origins) = bind_all(parts.listen.clone(), &tls, budget)?;
-    parts.listen_at(urls_of(&listeners.client), urls_of(&listeners.client_http));
+    parts.listen_at(listeners.client_urls());
     let setup = insight::setup(&parts, &origins, compared);
     let mut server = Server::new(options, clients);
     let operations = Operations::start(parts.operations, budget)?;
@@ -203,7 +203,6 @@ async fn serve(
             let _set_once = joined.set(node.api());
             info!("ready to serve client requests");
             server.serve_clients(listeners, &parts.listen, node.grpc(), &http);
-            rusd_process::notify_service_manager(ServiceState::Ready);
             greeting::greet(&parts.listen, &parts.data_dir, parts.is_dev);
             end.comes().await?
         }

@@ -130,6 +130,7 @@ impl Runner for Loader {
 }
 
 rusd_kit::run_dir!("tests/scripts/config", Loader::default(), [
+    dev_is_one_member_without_lasting_data
     f01_pr01_f07_command_line
     f02_f03_pr02_pr03_variables
     f04_f05_f06_etcd_file

@@ -131,7 +131,7 @@ pub fn start(
         publications: publications.clone(),
         applied,
         writer,
-        hasher: CompactionHasher::new(budget),
+        hasher: CompactionHasher::spawn(budget)?,
         defragmentations: Vec::new(),
         switched: mailbox.port("mvcc_switched", 1),
         warning_apply: config.warning_apply,

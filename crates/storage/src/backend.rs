@@ -105,7 +105,7 @@ struct Inner {
     gate: RwLock<()>,
     /// Held by whoever writes, or wants nobody to write.
     writing: Mutex<()>,
-    /// Why a flush or a switch of engines failed. The kernel may have dropped the pages, so a later success would prove nothing.
+    /// Why a flush or a switch failed. The kernel may have dropped the pages, so a later success proves nothing.
     failure: OnceLock<String>,
     /// It is the last field, so that it is released after the engine is dropped.
     lock: Mutex<Option<DirLock>>,

@@ -17,45 +17,33 @@ const INDEX_SHARE: usize = 64;
 /// Enough for the smallest ranges in 10 GB of data.
 const CACHE_BYTES_MAX: usize = 32 << 20;
 
-/// The sending side of the thread, which starts with the first compaction.
-#[derive(Debug)]
+/// The sending side of the thread.
+#[derive(Clone, Debug)]
 pub(crate) struct CompactionHasher {
-    cache_bytes: usize,
-    work: Option<flume::Sender<CompactionHash>>,
+    work: flume::Sender<CompactionHash>,
 }
 
 impl CompactionHasher {
-    pub(crate) fn new(budget: &MemoryBudget) -> Self {
-        Self {
-            cache_bytes: CACHE_BYTES_MAX.min(budget.index / INDEX_SHARE),
-            work: None,
-        }
+    /// Starts the thread.
+    pub(crate) fn spawn(budget: &MemoryBudget) -> io::Result<Self> {
+        let bytes = CACHE_BYTES_MAX.min(budget.index / INDEX_SHARE);
+        let (work, queue) = flume::bounded(QUEUED_COMPACTIONS);
+        std::thread::Builder::new()
+            .name("compaction-hash".to_owned())
+            .spawn(move || {
+                priority::lower_priority();
+                let (mut cache, epoch) = (CrcCache::new(bytes), Instant::now());
+                for compaction in queue {
+                    hash(compaction, &mut cache, epoch.elapsed());
+                }
+            })?;
+        Ok(Self { work })
     }
 
-    /// Hands a compaction over. What finds no room or no thread goes without a hash.
-    pub(crate) fn send(&mut self, compaction: CompactionHash) {
-        if self.work.is_none() {
-            let report = |error: &io::Error| tracing::warn!(%error, "cannot start a thread to hash the compaction");
-            self.work = spawn(self.cache_bytes).inspect_err(report).ok();
-        }
-        if let Some(work) = &self.work {
-            let _unhashed = work.try_send(compaction);
-        }
+    /// Hands a compaction over. What finds no room goes without a hash.
+    pub(crate) fn send(&self, compaction: CompactionHash) {
+        let _unhashed = self.work.try_send(compaction);
     }
-}
-
-fn spawn(cache_bytes: usize) -> io::Result<flume::Sender<CompactionHash>> {
-    let (work, queue) = flume::bounded(QUEUED_COMPACTIONS);
-    std::thread::Builder::new()
-        .name("compaction-hash".to_owned())
-        .spawn(move || {
-            priority::lower_priority();
-            let (mut cache, epoch) = (CrcCache::new(cache_bytes), Instant::now());
-            for compaction in queue {
-                hash(compaction, &mut cache, epoch.elapsed());
-            }
-        })?;
-    Ok(work)
 }
 
 fn hash(compaction: CompactionHash, cache: &mut CrcCache, now: Duration) {
