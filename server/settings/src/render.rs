@@ -90,7 +90,10 @@ pub fn markdown() -> String {
          - a key in `rusd.toml` (`--config`), in the section shown in each heading;\n\
          - a key in etcd's YAML file (`--config-file`).\n\n\
          As in etcd, `--config-file` replaces all other flags and environment variables. \
-         Put rusd's own settings into that file too.\n\n\
+         Put rusd's own settings into that file too.\n\
+         [`--dev`](reference/testing.md) is a flag only.\n\n\
+         A listener with port 0 gets a free port, which the log names. It also replaces a port 0 in \
+         `advertise-client-urls`.\n\n\
          The status column means:\n\n\
          - **supported**: works as described.\n\
          - **reloadable**: also [reloaded on SIGHUP](operating.md#reloading-the-configuration).\n\
