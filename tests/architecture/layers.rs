@@ -111,6 +111,7 @@ const ROOMS: &[Room] = &[
             "base64",
             "bytes",
             "prost",
+            "rpds",
             "sha2",
             "thiserror",
             "tracing",

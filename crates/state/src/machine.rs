@@ -7,6 +7,7 @@
 //!
 //! An entry at or below the applied index was applied before the last restart and is passed over.
 
+mod accounts;
 mod fingerprint;
 pub mod intent;
 mod modes;
@@ -30,7 +31,7 @@ use rusd_storage::{
 };
 
 use crate::alarm::Alarms;
-use crate::auth::{Auth, AuthViews, TokenChange};
+use crate::auth::{Auth, AuthViews, TokenChange, Unsealed};
 use crate::digest::{Digest, Digests};
 use crate::error::{KvError, StateError};
 use crate::kv::unread::{ReplyReads, Unread};
@@ -168,6 +169,7 @@ pub struct StateMachine {
     members: Members,
     auth: Arc<Auth>,
     auth_views: AuthViews,
+    auth_records: Unsealed,
     mode_view: ModeView,
     policies: PolicyView,
     intent: intent::IntentView,
@@ -196,6 +198,7 @@ impl StateMachine {
             members,
             auth,
             auth_views: AuthViews::default(),
+            auth_records: Unsealed::default(),
             digests: Digests::new(Index(applied.index), digest),
             applied,
             store,
@@ -307,26 +310,6 @@ impl StateMachine {
             Err(KvError::Reply(error)) => Ok(Applied::error(error)),
             Err(KvError::Storage(error)) => Err(StateError::Storage { index, error }),
         }
-    }
-
-    /// None if the entry is neither a login nor a change of users or roles.
-    fn apply_auth(&mut self, index: u64, request: &InternalRaftRequest) -> Option<Applied> {
-        let is_checked = !self.is_auth_suspended();
-        let (mut applied, tokens) = match &request.authenticate {
-            Some(login) => (
-                Applied::reply(ApplyReply::LoggedIn(Index(index))),
-                self.auth.log_in(login),
-            ),
-            None => (
-                Applied::reply(ApplyReply::Done).with(Effect::AuthChanged),
-                self.auth.apply(request, is_checked, self.store.batch())?,
-            ),
-        };
-        match tokens {
-            Ok(tokens) => applied.effects.extend(tokens.map(Effect::Tokens)),
-            Err(refused) => applied = Applied::error(refused),
-        }
-        Some(applied)
     }
 
     /// Nothing to do, if that is certain.
@@ -530,13 +513,16 @@ impl StateMachine {
 
     /// Closes the writes of the entries applied since the last call together with the applied index.
     pub fn seal(&mut self) {
+        if !self.auth_records.is_empty() {
+            self.auth_records.write(self.store.batch());
+        }
         self.store.seal(self.applied);
     }
 
     /// Shows readers everything applied. Seal first, so that the view carries the applied index.
     pub fn publish(&mut self) {
         if !Arc::ptr_eq(&self.auth_views.load(), &self.auth) {
-            self.auth.publish(&self.auth_views);
+            self.auth_views.store(self.auth.clone());
         }
         self.store
             .count_others(quota::leases_cost(self.leases.len()));
@@ -690,7 +676,7 @@ impl StateMachine {
         self.members.learners_max = older.members.learners_max;
         self.leases.ttl_min_s = older.leases.ttl_min_s;
         self.auth_views = older.auth_views();
-        self.auth.publish(&self.auth_views);
+        self.auth.succeed(&self.auth_views);
         self.mode_view = older.mode_view();
         self.mode_view.store(Arc::new(self.members.modes));
         self.succeed_policies(older);

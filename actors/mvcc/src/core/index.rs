@@ -34,7 +34,7 @@ impl IndexEstimate {
         }
     }
 
-    fn measure(&mut self, view: &ReadView, now_ms: u64) -> Option<IndexUse> {
+    fn measure(&mut self, view: &ReadView, auth_bytes: u64, now_ms: u64) -> Option<IndexUse> {
         let records = view.sizes().records;
         if self.measured.is_some_and(|(at_ms, before)| {
             now_ms < at_ms + INTERVAL_MS && records.abs_diff(before) <= before / 64
@@ -42,7 +42,8 @@ impl IndexEstimate {
             return None;
         }
         self.measured = Some((now_ms, records));
-        let (index, budget_bytes) = (view.index_memory(), self.budget_bytes);
+        let (mut index, budget_bytes) = (view.index_memory(), self.budget_bytes);
+        index.bytes += auth_bytes;
         let free_keys = budget_bytes.saturating_sub(index.bytes) / index.bytes_per_key;
         let level = budget_bytes / 100 * WARNING_PERCENT;
         self.has_warned &= index.bytes >= level - level / 8;
@@ -64,8 +65,9 @@ impl IndexEstimate {
 }
 
 impl Core {
-    /// A new estimate of the index in `view`, if one is due.
+    /// A new estimate of the index in `view`, if one is due. Users and roles share its budget.
     pub(crate) fn measure_index(&mut self, view: &ReadView) -> Option<IndexUse> {
-        self.index.measure(view, self.now_ms)
+        let auth_bytes = self.machine.auth().heap_bytes();
+        self.index.measure(view, auth_bytes, self.now_ms)
     }
 }

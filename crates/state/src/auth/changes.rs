@@ -6,13 +6,11 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::{GeneralPurpose, PAD};
 use bytes::Bytes;
-use prost::Message;
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest};
 use rusd_proto::{EtcdError, authpb, request::ROOT};
-use rusd_storage::engine::WriteBatch;
 
 use super::record::{ENABLED, REVISION, ROLE, USER, key};
-use super::{Auth, Identity, TokenChange, finds_role, has_password, has_role, order};
+use super::{Auth, Identity, TokenChange, Unsealed, finds_role, has_password, has_role, order};
 
 /// What an entry that is in order comes to.
 enum Change<'a> {
@@ -34,7 +32,7 @@ impl Auth {
         self: &mut Arc<Self>,
         request: &InternalRaftRequest,
         needs_root: bool,
-        batch: &mut WriteBatch,
+        batch: &mut Unsealed,
     ) -> Option<Result<Option<TokenChange>, EtcdError>> {
         let planned = self.plan(request)?;
         let permitted = match needs_root {
@@ -212,10 +210,10 @@ impl Auth {
         )
     }
 
-    fn make(&mut self, change: Change<'_>, batch: &mut WriteBatch) -> Option<TokenChange> {
+    fn make(&mut self, change: Change<'_>, batch: &mut Unsealed) -> Option<TokenChange> {
         if !matches!(change, Change::Nothing | Change::Enable) {
             self.revision = self.revision.saturating_add(1);
-            batch.put(key(REVISION, ""), self.revision.to_be_bytes().to_vec());
+            batch.set(key(REVISION, ""), Some(self.revision.to_be_bytes().into()));
         }
         let tokens = match change {
             Change::Disable => Some(TokenChange::Ended),
@@ -228,45 +226,25 @@ impl Auth {
             Change::Nothing => {}
             Change::Enable | Change::Disable => {
                 self.enabled = matches!(change, Change::Enable);
-                batch.put(key(ENABLED, ""), vec![u8::from(self.enabled)]);
+                self.withdrawals += u64::from(self.enabled);
+                batch.set(key(ENABLED, ""), Some(vec![self.enabled.into()]));
             }
             Change::User(name, user) | Change::Password(name, user) => {
-                self.store_user(name, user, batch)
+                batch.set(key(USER, name), self.set_user(name, Some(user)));
             }
-            Change::DeleteUser(name) => {
-                self.users.remove(name);
-                batch.delete(key(USER, name));
-            }
-            Change::Role(name, role) => {
-                batch.put(key(ROLE, name), role.encode_to_vec());
-                self.roles.insert(name.into(), Arc::new(role));
-                for (holder, user) in self.holders(name) {
-                    self.users.insert(holder, self.resolve(user));
-                }
-            }
+            Change::DeleteUser(name) => batch.set(key(USER, name), self.set_user(name, None)),
+            Change::Role(name, role) => batch.set(key(ROLE, name), self.set_role(name, Some(role))),
             Change::DeleteRole(name) => {
-                self.roles.remove(name);
-                batch.delete(key(ROLE, name));
-                for (holder, mut user) in self.holders(name) {
-                    user.roles.retain(|held| held != name);
-                    self.store_user(&holder, user, batch);
+                for holder in self.holders(name).cloned().collect::<Vec<_>>() {
+                    let mut user = self.user(&holder).ok().cloned();
+                    user.iter_mut()
+                        .for_each(|it| it.roles.retain(|held| held != name));
+                    batch.set(key(USER, &holder), self.set_user(&holder, user));
                 }
+                batch.set(key(ROLE, name), self.set_role(name, None));
             }
         }
         tokens
-    }
-
-    fn store_user(&mut self, name: &str, user: authpb::User, batch: &mut WriteBatch) {
-        batch.put(key(USER, name), user.encode_to_vec());
-        self.users.insert(name.into(), self.resolve(user));
-    }
-
-    fn holders(&self, role: &str) -> Vec<(Arc<str>, authpb::User)> {
-        let users = self.users.iter();
-        let holders = users.filter(|(_, user)| has_role(&user.record, role));
-        holders
-            .map(|(name, user)| (name.clone(), user.record.clone()))
-            .collect()
     }
 }
 

@@ -5,29 +5,34 @@
 //! permission is decided by their order in the log, on every member alike.
 //!
 //! Passwords are only seen as hashes here, and tokens are no part of the state.
+//!
+//! The tables are persistent: a change copies O(log n) nodes, and shares the rest with the published values.
 
 mod changes;
+mod grants;
 mod key_set;
 mod order;
 mod record;
 mod rules;
+mod tables;
 #[cfg(test)]
 mod tests;
 mod withdrawals;
 
+pub(crate) use record::Unsealed;
 pub use rules::{Access, Identity, Rights};
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use rusd_proto::authpb::{self, permission::Type};
 use rusd_proto::{EtcdError, request::ROOT};
-use sha2::{Digest, Sha256};
+use rusd_storage::engine::Tally;
 
-use key_set::KeySet;
+use grants::{Grants, Merged};
 
 /// Where the newest [`Auth`] is published. That is done before the keys of the same entries are: whoever has read keys
 /// and then finds the auth revision unchanged has read nothing that was written after a revocation.
@@ -42,27 +47,35 @@ pub type Fingerprint = [u8; 16];
 pub struct Auth {
     enabled: bool,
     revision: u64,
-    users: BTreeMap<Arc<str>, Arc<User>>,
-    roles: BTreeMap<Arc<str>, Arc<authpb::Role>>,
+    users: RedBlackTreeMapSync<Arc<str>, User>,
+    roles: RedBlackTreeMapSync<Arc<str>, Role>,
+    /// Each role with each user who holds it. The role need not exist.
+    holders: RedBlackTreeSetSync<(Box<str>, Arc<str>)>,
+    /// Of the records of users and roles.
+    records: Tally,
+    heap_bytes: u64,
     withdrawals: u64,
 }
 
 impl PartialEq for Auth {
     /// Compares what is replicated.
     fn eq(&self, other: &Self) -> bool {
-        (self.enabled, self.revision, &self.users, &self.roles)
-            == (other.enabled, other.revision, &other.users, &other.roles)
+        self.tally() == other.tally()
     }
 }
 
-/// A user, and what its roles come to.
-#[derive(PartialEq)]
 struct User {
     record: authpb::User,
     fingerprint: Fingerprint,
     is_root: bool,
-    readable: KeySet,
-    writable: KeySet,
+    /// A cache, for a user with many roles.
+    merged: ArcSwapOption<Merged>,
+}
+
+/// All its holders share it.
+struct Role {
+    record: authpb::Role,
+    grants: Grants,
 }
 
 /// What an entry means for simple tokens.
@@ -89,8 +102,11 @@ impl Default for Auth {
             enabled: false,
             // 0 is that of a caller who is nobody.
             revision: 1,
-            users: BTreeMap::new(),
-            roles: BTreeMap::new(),
+            users: RedBlackTreeMapSync::default(),
+            roles: RedBlackTreeMapSync::default(),
+            holders: RedBlackTreeSetSync::default(),
+            records: Tally::default(),
+            heap_bytes: 0,
             withdrawals: 0,
         }
     }
@@ -169,35 +185,7 @@ impl Auth {
     }
 
     fn role(&self, name: &str) -> Result<&authpb::Role, EtcdError> {
-        Ok(self.roles.get(name).ok_or(EtcdError::RoleNotFound)?)
-    }
-
-    /// What a user may do, by the roles as they are now.
-    fn resolve(&self, record: authpb::User) -> Arc<User> {
-        let keys = |wanted: Type| {
-            let roles = record.roles.iter().filter_map(|role| self.role(role).ok());
-            let permissions = roles.flat_map(|role| &role.key_permission);
-            let kinds = [wanted as i32, Type::Readwrite as i32];
-            KeySet::of(permissions.filter(|permission| kinds.contains(&permission.perm_type)))
-        };
-        let digest = Sha256::digest(&record.password);
-        Arc::new(User {
-            fingerprint: std::array::from_fn(|at| digest[at]),
-            is_root: finds_role(&record, ROOT),
-            readable: keys(Type::Read),
-            writable: keys(Type::Write),
-            record,
-        })
-    }
-
-    /// Panics unless somebody can administer, and every user has what its roles give.
-    pub(crate) fn check(&self) {
-        let has_root = self.users.get(ROOT).is_some_and(|root| root.is_root);
-        assert!(has_root || !self.enabled, "auth is on without root");
-        for (name, user) in &self.users {
-            let is_current = *user == self.resolve(user.record.clone());
-            assert!(is_current, "{name} has other rights than its roles give");
-        }
+        Ok(&self.roles.get(name).ok_or(EtcdError::RoleNotFound)?.record)
     }
 }
 
@@ -206,7 +194,17 @@ fn has_password(user: &authpb::User) -> bool {
 }
 
 fn has_role(user: &authpb::User, role: &str) -> bool {
-    user.roles.iter().any(|held| held == role)
+    finds_role(user, role) || user.roles.iter().any(|held| held == role)
+}
+
+/// The roles of `user` that `other` lacks.
+fn roles_beyond<'a>(
+    user: Option<&'a User>,
+    other: Option<&'a User>,
+) -> impl Iterator<Item = &'a str> {
+    let roles = user.into_iter().flat_map(|user| &user.record.roles);
+    let is_lacking = move |role: &&str| other.is_none_or(|other| !has_role(&other.record, role));
+    roles.map(String::as_str).filter(is_lacking)
 }
 
 /// As [`has_role`], for the checks in which etcd relies on the roles being sorted.

@@ -8,13 +8,13 @@
 //!   v          the auth revision, 8 bytes big-endian     absent: 1
 //! ```
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::ops::ControlFlow;
-use std::sync::Arc;
 
 use prost::Message;
 use rusd_proto::authpb;
-use rusd_storage::engine::{Direction, Engine, Tally, Tree};
+use rusd_storage::engine::{Direction, Engine, Tally, Tree, WriteBatch};
 
 use super::Auth;
 use crate::error::StateError;
@@ -26,6 +26,32 @@ pub(super) const REVISION: u8 = b'v';
 
 pub(super) fn key(kind: u8, name: &str) -> Vec<u8> {
     Tree::Auth.key(&[&[kind], name.as_bytes()].concat())
+}
+
+/// The last value of each record that has changed since the last seal. A role is stored whole, so a batch with each of
+/// its versions would grow with the square of its permissions.
+#[derive(Default)]
+pub(crate) struct Unsealed(BTreeMap<Vec<u8>, Option<Vec<u8>>>);
+
+impl Unsealed {
+    /// None deletes the record.
+    pub(super) fn set(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) {
+        self.0.insert(key, value);
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Moves the records into `batch`.
+    pub(crate) fn write(&mut self, batch: &mut WriteBatch) {
+        for (key, value) in std::mem::take(&mut self.0) {
+            match value {
+                Some(value) => batch.put(key, value),
+                None => batch.delete(key),
+            };
+        }
+    }
 }
 
 impl Auth {
@@ -51,7 +77,7 @@ impl Auth {
             ([_, REVISION], _) => self.revision = u64::from_be_bytes(value.try_into()?).max(1),
             ([_, name @ ..], _) if name == crate::policy::RECORD => {}
             ([_, ROLE, name @ ..], _) => {
-                let role = Arc::new(authpb::Role::decode(value)?);
+                let role = authpb::Role::decode(value)?;
                 if role.key_permission.iter().any(|it| it.key.is_empty()) {
                     tracing::warn!(
                         role = %name.escape_ascii(),
@@ -59,12 +85,10 @@ impl Auth {
                          create it again with the ranges that it needs"
                     );
                 }
-                self.roles.insert(str::from_utf8(name)?.into(), role);
+                self.set_role(str::from_utf8(name)?, Some(role));
             }
-            // All roles have been read by now: their keys come first.
             ([_, USER, name @ ..], _) => {
-                let user = self.resolve(authpb::User::decode(value)?);
-                self.users.insert(str::from_utf8(name)?.into(), user);
+                self.set_user(str::from_utf8(name)?, Some(authpb::User::decode(value)?));
             }
             _ => return Err(format!("\"{}\" is of no known kind", key.escape_ascii()).into()),
         }
@@ -73,15 +97,9 @@ impl Auth {
 
     /// What all records add up to, whether the defaults are stored or not.
     pub(crate) fn tally(&self) -> Tally {
-        let mut tally = Tally::default();
+        let mut tally = self.records;
         tally.add(&key(ENABLED, ""), &[self.enabled.into()]);
         tally.add(&key(REVISION, ""), &self.revision.to_be_bytes());
-        for (name, role) in &self.roles {
-            tally.add(&key(ROLE, name), &role.encode_to_vec());
-        }
-        for (name, user) in &self.users {
-            tally.add(&key(USER, name), &user.record.encode_to_vec());
-        }
         tally
     }
 }

@@ -6,7 +6,8 @@ use rusd_proto::apply_mode::{ApplyMode, Quirk};
 use rusd_proto::etcdserverpb::{self as pb, InternalRaftRequest, request_op::Request};
 use rusd_proto::ids::LeaseId;
 
-use super::{Auth, KeySet, User, has_role};
+use super::key_set::Union;
+use super::{Auth, User, has_role};
 use crate::lease::Leases;
 
 /// Who asks. The default is nobody.
@@ -56,7 +57,7 @@ impl Auth {
         Rights {
             auth: self,
             who,
-            user: self.users.get(who.user).map(AsRef::as_ref),
+            user: self.users.get(who.user),
             leases: None,
             mode: ApplyMode::NEWEST,
         }
@@ -130,11 +131,8 @@ impl Rights<'_> {
         self.keys(access, |permitted| permitted.covers(key, range_end))
     }
 
-    fn keys(&self, access: Access, are_in: impl Fn(&KeySet) -> bool) -> Result<(), EtcdError> {
-        let covers = |user: &User| match access {
-            Access::Read => are_in(&user.readable),
-            Access::Write => are_in(&user.writable),
-        };
+    fn keys(&self, access: Access, are_in: impl Fn(&Union<'_>) -> bool) -> Result<(), EtcdError> {
+        let covers = |user| self.auth.with_keys(user, access, &are_in);
         match self.user {
             _ if !self.auth.enabled => Ok(()),
             _ if self.who.revision == 0 => Err(EtcdError::UserEmpty),

@@ -36,9 +36,9 @@ fn imported(ann: authpb::User, key_permission: Vec<authpb::Permission>) -> Arc<A
         name,
         key_permission,
     };
-    auth.roles.insert("app".into(), Arc::new(role));
+    auth.set_role("app", Some(role));
     for (name, record) in [("ann", ann), ("admin", user(&[ROOT]))] {
-        auth.users.insert(name.into(), auth.resolve(record));
+        auth.set_user(name, Some(record));
     }
     Arc::new(auth)
 }
@@ -54,7 +54,7 @@ fn apply(auth: &mut Arc<Auth>, fill: impl FnOnce(&mut InternalRaftRequest)) {
     let mut request = InternalRaftRequest::default();
     request.header.get_or_insert_default().username = "admin".into();
     fill(&mut request);
-    let applied = auth.apply(&request, true, &mut WriteBatch::default());
+    let applied = auth.apply(&request, true, &mut Unsealed::default());
     applied.unwrap().unwrap();
 }
 
@@ -204,7 +204,7 @@ fn kv_p06_a_check_visits_as_many_keys_of_a_large_lease_as_of_a_small_one() {
 /// Whether publishing `newer` after `older` counts as a withdrawal.
 fn withdraws(older: Arc<Auth>, mut newer: Arc<Auth>) -> bool {
     let views = AuthViews::new(older.into());
-    newer.publish(&views);
+    newer.succeed(&views);
     views.load().withdrawals() == 1
 }
 
@@ -225,6 +225,9 @@ fn w_08_a_withdrawal_is_counted_exactly_when_a_key_becomes_unreadable() {
             let is_lost = KEYS
                 .iter()
                 .any(|key| reads(&older, key) && !reads(&newer, key));
+            let mut changed = Auth::clone(&older);
+            changed.set_role("app", newer.role("app").ok().cloned());
+            prop_assert_eq!(changed.withdrawals() == 1, is_lost);
             prop_assert_eq!(withdraws(older, newer), is_lost);
         }
         Ok(())
@@ -249,7 +252,7 @@ fn w_08_a_password_a_user_the_root_role_and_auth_enable_are_withdrawals() {
         auth
     };
     let (reader, idle, root) = (with(&["app"], "1"), with(&[], "1"), with(&[ROOT], "1"));
-    let deleted = changed(reader.clone(), |it| drop(it.users.remove("ann")));
+    let deleted = changed(reader.clone(), |it| drop(it.set_user("ann", None)));
     let disabled = changed(idle.clone(), |it| it.enabled = false);
     for (row, (older, newer, expected)) in [
         (&reader, &with(&["app"], "2"), true),
@@ -270,4 +273,103 @@ fn w_08_a_password_a_user_the_root_role_and_auth_enable_are_withdrawals() {
             "row {row}"
         );
     }
+}
+
+fn role(key_permission: Vec<authpb::Permission>) -> Option<authpb::Role> {
+    Some(authpb::Role {
+        key_permission,
+        ..authpb::Role::default()
+    })
+}
+
+#[test]
+fn w_08_each_change_that_takes_read_access_counts_and_no_other() {
+    type Change = fn(&mut InternalRaftRequest, String, String);
+    let changes: [(Change, u64); 6] = [
+        (
+            |it, name, _| it.auth_user_delete = Some(pb::AuthUserDeleteRequest { name }),
+            1,
+        ),
+        (
+            |it, _, role| it.auth_role_delete = Some(pb::AuthRoleDeleteRequest { role }),
+            1,
+        ),
+        (
+            |it, name, role| {
+                it.auth_user_revoke_role = Some(pb::AuthUserRevokeRoleRequest { name, role })
+            },
+            1,
+        ),
+        (
+            |it, name, _| {
+                let change = it.auth_user_change_password.get_or_insert_default();
+                (change.name, change.hashed_password) = (name, "bmV3".into());
+            },
+            1,
+        ),
+        (
+            |it, user, _| {
+                it.auth_user_grant_role = Some(pb::AuthUserGrantRoleRequest {
+                    user,
+                    role: ROOT.into(),
+                })
+            },
+            0,
+        ),
+        (
+            |it, _, _| it.auth_role_add.get_or_insert_default().name = "new".into(),
+            0,
+        ),
+    ];
+    for (row, (change, expected)) in changes.into_iter().enumerate() {
+        for (kind, expected) in [(Type::Read, expected), (Type::Write, 0)] {
+            let mut auth = imported(user(&["app"]), vec![permission(kind as i32, "a", "")]);
+            apply(&mut auth, |entry| change(entry, "ann".into(), "app".into()));
+            assert_eq!(auth.withdrawals(), expected, "row {row}, {kind:?}");
+        }
+    }
+}
+
+#[test]
+fn a_14_many_roles_grant_what_one_with_all_their_permissions_does() {
+    const KEYS: &[&str] = &["", "\0", "a", "a\0", "b", "c", "d", "e", "f", "g", "h"];
+    let granted =
+        (0..3, 0..KEYS.len() - 1, prop::bool::weighted(0.9)).prop_map(|(kind, at, is_short)| {
+            permission(kind, KEYS[at], KEYS[if is_short { at + 1 } else { at % 2 }])
+        });
+    let roles = vec(
+        prop_oneof![6 => vec(granted.clone(), 0..2), 1 => vec(granted, 5)],
+        12,
+    );
+    let outcome = TestRunner::deterministic().run(
+        &(1..=12_usize, [roles.clone(), roles]),
+        |(held, revisions)| {
+            let names: Vec<_> = (0..held).map(|n| format!("{n:02}")).collect();
+            let mut many = imported(
+                user(&Vec::from_iter(names.iter().map(|it| &**it))),
+                Vec::new(),
+            );
+            for roles in revisions {
+                let (one, many) = (
+                    imported(user(&["app"]), roles[..held].concat()),
+                    Arc::make_mut(&mut many),
+                );
+                for (name, permissions) in names.iter().zip(roles) {
+                    many.set_role(name, role(permissions));
+                    many.revision += 1;
+                }
+                for (key, end) in KEYS
+                    .iter()
+                    .flat_map(|key| KEYS.iter().map(move |end| (key, end)))
+                {
+                    for access in [Access::Read, Access::Write] {
+                        let may = |auth| ann(auth).range(access, key.as_ref(), end.as_ref());
+                        prop_assert_eq!(may(many), may(&one));
+                    }
+                }
+            }
+            Ok(())
+        },
+    );
+    outcome.unwrap();
 }

@@ -1,5 +1,6 @@
 //! Admission: what a request must pass before it is carried out. `write` has the order of the checks.
 
+mod accounts;
 pub(super) mod beside_etcd;
 pub(super) mod costly;
 pub(super) mod disk_budget;

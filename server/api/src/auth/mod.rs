@@ -37,6 +37,7 @@ macro_rules! changes {
                     let auth = Authorizer::of(&self.context);
                     let who = auth.authorize(caller, |may| may.root()).await?;
                     $(let request = auth.$prepare(caller, request).await?;)?
+                    self.admit_auth_change(caller, Rpc::$rpc, prost::Message::encoded_len(&request))?;
                     let response = auth.consensus().propose_for(&who, request, None).await?;
                     tracing::info!(call = Rpc::$rpc.name(), by = who.user.as_deref(), "auth settings changed");
                     Ok(response)

@@ -284,3 +284,50 @@ async fn w_08_a_withdrawal_in_an_installed_snapshot_ends_a_stream() {
     respond(&mut sink, Content::Progress);
     assert_eq!(stream.next().await, Some(Err(super::access_changed())));
 }
+
+#[tokio::test]
+async fn users_and_roles_beyond_their_memory_are_refused_before_the_log_and_still_applied() {
+    use rusd_messages::{MemoryBudget, MemoryLimit};
+    static SMALL: MemoryBudget = MemoryBudget::of(MemoryLimit::of_bytes(128 << 20));
+    let mut world = World::new();
+    Arc::get_mut(&mut world.api.context).unwrap().budget = &SMALL;
+    let role = |n: usize| pb::AuthRoleAddRequest {
+        name: format!("{n:030000}"),
+    };
+    let (short, mut roles) = (pb::AuthRoleAddRequest { name: "r".into() }, 0);
+    while world
+        .api
+        .role_add(&caller(), short.clone())
+        .now_or_never()
+        .is_none()
+    {
+        assert!(world.propose.next().is_some() && roles < 1_000);
+        apply(&mut world.machine, role(roles));
+        roles += 1;
+    }
+    let refused = world
+        .api
+        .role_add(&caller(), short.clone())
+        .await
+        .unwrap_err();
+    assert_eq!(refused.code(), rusd_proto::Code::ResourceExhausted);
+    assert!(world.propose.next().is_none());
+    assert!(
+        world
+            .machine
+            .auth()
+            .heap_bytes()
+            .abs_diff(SMALL.index as u64 / 2)
+            < 1 << 20
+    );
+    apply(&mut world.machine, role(roles));
+    let delete = pb::AuthRoleDeleteRequest { role: short.name };
+    assert!(
+        world
+            .api
+            .role_delete(&caller(), delete)
+            .now_or_never()
+            .is_none()
+    );
+    assert!(world.propose.next().is_some());
+}

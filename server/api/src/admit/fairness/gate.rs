@@ -4,7 +4,7 @@ use super::cost::{KEY_COST, Weight};
 use super::metrics::METRICS;
 use super::rations::Rations;
 use super::{Bounds, Sample, Scheduler, Ticket};
-use crate::ClientKey;
+use crate::{ClientKey, ConnectionId};
 use rusd_messages::{Index, MemberStatus, MemoryBudget, Overload};
 use rusd_net::listen::memory::had_large_message;
 use rusd_process::Pressure;
@@ -82,14 +82,9 @@ impl Gate {
         members: usize,
     ) -> Result<Pass<'_>, EtcdError> {
         let arrived_us = self.now_us();
-        let pressure = self.review_memory();
-        if weight.grows
-            && !self
-                .rations
-                .admits(pressure, key.connection, weight.cost, arrived_us)
-        {
-            METRICS.refused_by_memory.inc();
-            return Err(Overload::WriteMemory.refuse());
+        match weight.grows {
+            true => self.check_memory(key.connection, weight.cost)?,
+            false => _ = self.review_memory(),
         }
         let _growing = weight.grows.then(|| Arc::clone(&self.growing));
         let mut waiter = {
@@ -134,6 +129,23 @@ impl Gate {
         let reserve = (2 * latency).max(time / 10);
         (timeout(half.saturating_sub(reserve), turn).await)
             .unwrap_or_else(|_| Err(refuse_for_queue()))
+    }
+
+    /// Refuses a write that adds data, if there is no memory for it.
+    pub(crate) fn check_memory(
+        &self,
+        connection: ConnectionId,
+        cost: u64,
+    ) -> Result<(), EtcdError> {
+        let pressure = self.review_memory();
+        if self
+            .rations
+            .admits(pressure, connection, cost, self.now_us())
+        {
+            return Ok(());
+        }
+        METRICS.refused_by_memory.inc();
+        Err(Overload::WriteMemory.refuse())
     }
 
     /// Reads the memory use, and what causes any pressure.
