@@ -49,7 +49,7 @@ pub use backend::{Backend, BackendConfig};
 pub use budget::Budget;
 pub use compactor::{CompactionMode, Compactor};
 pub use error::{BackendError, BackendResult, StorageError, StorageResult};
-pub use index::{ChildSize, Children, KeyIndex, KeyMeta, RangeSize};
+pub use index::{ChildSize, Children, Filter, KeyIndex, KeyMeta, RangeSize, SortBy, SortedWalk};
 pub use key_range::KeyRange;
 pub use mvcc::{
     Applied, BulkDelete, Change, Change as Event, ChangeKind, CompactStep, CompactionHash,

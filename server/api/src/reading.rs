@@ -173,10 +173,13 @@ mod tests {
             ..everything()
         };
         let filtered = pb::RangeRequest {
-            min_mod_revision: i64::MAX,
+            min_mod_revision: 1,
             keys_only: true,
             ..everything()
         };
+        // The first filtered read also fills the caches of the index.
+        let (_, first) = slices(&world, api.range(caller, filtered.clone())).await;
+        first.unwrap();
         for range in [everything(), first_by_value, filtered] {
             let (slices, answer) = slices(&world, api.range(caller, range.clone())).await;
             assert!(slices > 5, "{slices} slices for {range:?}");

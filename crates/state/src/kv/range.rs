@@ -5,7 +5,7 @@
 //! | request | cost |
 //! |---|---|
 //! | one key, or key order with a limit (`page`) | O(log n + limit); `count` comes from the index |
-//! | filters, or another order (`selection`) | walks the index of the range; reads only records it returns |
+//! | filters, or another order (`selection`) | usually O(limit * log n); reads only records it returns |
 //! | order by value | reads every record of the range |
 //!
 //! A small one is answered at once, on the thread that asks ([`at_once`]). Any other is a [`RangeRead`], which goes on
@@ -20,7 +20,7 @@ use rusd_storage::{At, Budget, ReadAt, ReadView, Views};
 use super::count::Count;
 use super::header;
 use super::page::{Page, PageRead, keys};
-use super::selection::Selection;
+use super::selection::{Selection, index_order};
 use super::size::ReplySize;
 pub use super::stream::Pager;
 use crate::error::KvError;
@@ -241,7 +241,7 @@ pub fn estimate(reader: &impl ReadAt, request: &pb::RangeRequest) -> Cost {
     };
     let bytes = u128::from(whole.bytes) * u128::from(records) / u128::from(whole.keys.max(1));
     Cost {
-        keys: if is_plain(request) {
+        keys: if is_plain(request) || index_order(request).is_some() {
             returned
         } else {
             whole.keys

@@ -1,7 +1,8 @@
 //! Records of a range that is filtered, or in another order than the index (KV-R05, KV-R09).
 //!
-//! The candidates are kept in the order asked for while the keys are walked, never more of them than the limit says:
-//! so there is nothing left to sort at the end, which would hold up others.
+//! If a limit or a filter leaves keys out, the index finds the others in their order, and visits few of the rest.
+//! Otherwise the keys are walked, and the candidates are kept in the order asked for, never more of them than the limit
+//! says: so there is nothing left to sort at the end, which would hold up others.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -11,7 +12,9 @@ use bytes::Bytes;
 use prost::Message;
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
-use rusd_storage::{At, Budget, KeyMeta, KeyRange, ReadAt, Record, RecordRevision};
+use rusd_storage::{
+    At, Budget, Filter, KeyMeta, KeyRange, ReadAt, Record, RecordRevision, SortBy, SortedWalk,
+};
 
 use super::page::{Page, copy_ns, key_only, keys, records};
 use super::range::{has_revision_filters, is_default_order, limit};
@@ -59,18 +62,49 @@ struct Candidate {
     record: Option<Record>,
 }
 
+/// What has not been looked at.
+#[derive(Debug)]
+enum Rest {
+    InKeyOrder(KeyRange),
+    Sorted(SortedWalk),
+}
+
+/// The order in which the index finds the keys of a request that is not plain. None if they are walked in key order.
+pub(super) fn index_order(request: &pb::RangeRequest) -> Option<SortBy> {
+    let is_limited = limit(request) != usize::MAX;
+    match SortTarget::try_from(request.sort_target).ok()? {
+        _ if !has_revision_filters(request) && (!is_limited || is_default_order(request)) => None,
+        SortTarget::Key => Some(SortBy::Key),
+        SortTarget::Create => Some(SortBy::Create),
+        SortTarget::Mod => Some(SortBy::Mod),
+        SortTarget::Version => Some(SortBy::Version),
+        SortTarget::Value => None,
+    }
+}
+
+/// KV-R09: zero is no bound.
+fn filter(request: &pb::RangeRequest) -> Filter {
+    let or = |bound, none| if bound == 0 { none } else { bound };
+    let span = |min, max| or(min, i64::MIN)..=or(max, i64::MAX);
+    Filter {
+        created: span(request.min_create_revision, request.max_create_revision),
+        modified: span(request.min_mod_revision, request.max_mod_revision),
+    }
+}
+
 /// A selection under way.
 #[derive(Debug)]
 pub(super) struct Selection {
     request: pb::RangeRequest,
     target: SortTarget,
+    descending: bool,
     /// How many are answered at most.
     keep: usize,
     /// After so many that passed the filters the rest of the range does not matter.
     stop_after: usize,
     passed: usize,
-    /// What was not looked at; None at the end.
-    rest: Option<KeyRange>,
+    /// None at the end.
+    rest: Option<Rest>,
     best: BTreeMap<Place, Candidate>,
     /// Bytes of the records among them.
     best_bytes: u64,
@@ -83,18 +117,35 @@ impl Selection {
         let keep = limit(&request);
         // As etcd does: without an explicit order (and without filters) the limit is taken in key order, one
         // key beyond it for `more`, and what is left is sorted.
-        let in_key_order = is_default_order(&request)
-            && (!has_revision_filters(&request) || target == SortTarget::Key);
+        let stop_after = match is_default_order(&request) && !has_revision_filters(&request) {
+            true => keep.saturating_add(1),
+            false => usize::MAX,
+        };
+        let (keys, descending) = (
+            keys(&request),
+            request.sort_order == SortOrder::Descend as i32,
+        );
+        // What the index has sorted keeps its order, as keys in ascending order do.
+        let (rest, target, descending) = match index_order(&request) {
+            Some(by) => {
+                let walk = SortedWalk::new(
+                    keys,
+                    by,
+                    descending,
+                    filter(&request),
+                    keep.saturating_add(1),
+                );
+                (Rest::Sorted(walk), SortTarget::Key, false)
+            }
+            None => (Rest::InKeyOrder(keys), target, descending),
+        };
         Self {
             target,
+            descending,
             keep,
-            stop_after: if in_key_order {
-                keep.saturating_add(1)
-            } else {
-                usize::MAX
-            },
+            stop_after,
             passed: 0,
-            rest: Some(keys(&request)),
+            rest: Some(rest),
             best: BTreeMap::new(),
             best_bytes: 0,
             page: Page::default(),
@@ -105,7 +156,11 @@ impl Selection {
     /// The memory that candidates take.
     pub(super) fn held_bytes(&self) -> u64 {
         let each = size_of::<(Place, Candidate)>() as u64;
-        self.best_bytes + each * self.best.len() as u64
+        let walk = match &self.rest {
+            Some(Rest::Sorted(walk)) => walk.held_bytes(),
+            _ => 0,
+        };
+        self.best_bytes + each * self.best.len() as u64 + walk
     }
 
     /// Goes on until the budget is spent. True when the page is complete.
@@ -115,9 +170,18 @@ impl Selection {
         budget: &Budget,
         size: &mut ReplySize,
     ) -> Result<bool, KvError> {
-        if let Some(keys) = self.rest.take() {
-            self.rest = self.choose(reader, &keys, budget)?;
-        }
+        self.rest = match self.rest.take() {
+            Some(Rest::InKeyOrder(keys)) => {
+                self.choose(reader, &keys, budget)?.map(Rest::InKeyOrder)
+            }
+            Some(Rest::Sorted(mut walk)) => {
+                let at = self.at();
+                let mut add = |key: &[u8], meta: &KeyMeta| self.add(key, meta, budget);
+                (!reader.walk_sorted(&mut walk, at, budget, &mut add)?)
+                    .then_some(Rest::Sorted(walk))
+            }
+            None => None,
+        };
         if self.rest.is_some() {
             return Ok(false);
         }
@@ -133,24 +197,19 @@ impl Selection {
         budget: &Budget,
     ) -> Result<Option<KeyRange>, KvError> {
         let by_value = self.target == SortTarget::Value;
-        let mut unread = Vec::new();
+        let (filter, mut unread) = (filter(&self.request), Vec::new());
         let rest = reader.walk_within(keys, self.at(), budget, &mut |key, meta| {
-            if !self.passes(meta) {
+            if !filter.passes(meta) {
                 return ControlFlow::Continue(());
             }
-            self.passed += 1;
             if by_value {
+                self.passed += 1;
                 budget.record(meta.record_bytes);
+                budget.spend(PLACE_NS);
                 unread.push((self.passed, *meta));
             } else {
-                let key = match self.request.keys_only {
-                    true => Bytes::copy_from_slice(key),
-                    false => Bytes::new(),
-                };
-                budget.spend(copy_ns(&key));
-                self.place(self.passed, *meta, key, None, Bytes::new());
+                self.add(key, meta, budget);
             }
-            budget.spend(PLACE_NS);
             if self.passed == self.stop_after {
                 return ControlFlow::Break(());
             }
@@ -172,13 +231,15 @@ impl Selection {
         At::from_wire(self.request.revision)
     }
 
-    fn passes(&self, meta: &KeyMeta) -> bool {
-        let request = &self.request;
-        let (created, modified) = (meta.create_revision.0, meta.mod_revision.main.0);
-        (request.max_mod_revision == 0 || modified <= request.max_mod_revision)
-            && (request.min_mod_revision == 0 || modified >= request.min_mod_revision)
-            && (request.max_create_revision == 0 || created <= request.max_create_revision)
-            && (request.min_create_revision == 0 || created >= request.min_create_revision)
+    /// Takes the next key that has passed the filters, if its place does not depend on its value.
+    fn add(&mut self, key: &[u8], meta: &KeyMeta, budget: &Budget) {
+        let key = match self.request.keys_only {
+            true => Bytes::copy_from_slice(key),
+            false => Bytes::new(),
+        };
+        budget.spend(PLACE_NS + copy_ns(&key));
+        self.passed += 1;
+        self.place(self.passed, *meta, key, None, Bytes::new());
     }
 
     /// Puts a candidate in its place, unless that is beyond the limit.
@@ -199,7 +260,7 @@ impl Selection {
                 SortTarget::Value => 0,
             },
             value,
-            descending: self.request.sort_order == SortOrder::Descend as i32,
+            descending: self.descending,
             nth,
         };
         if self.best.len() == self.keep {

@@ -74,8 +74,8 @@ impl Deletion {
     /// Deletes the selected keys below `node`. The caller updates the summary that it keeps of `node`.
     pub(super) fn apply(&mut self, node: &mut Node, selection: Selection<'_>) {
         match node {
-            Node::Leaf(leaf) => self.leaf(Arc::make_mut(leaf), selection),
-            Node::Inner(inner) => self.inner(Arc::make_mut(inner), selection),
+            Node::Leaf(leaf) => self.leaf(Leaf::edit(leaf), selection),
+            Node::Inner(inner) => self.inner(Inner::edit(inner), selection),
             Node::Deleted(_) => {}
         }
     }

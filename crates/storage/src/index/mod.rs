@@ -16,7 +16,8 @@
 //! Getting a key and counting a range at the newest revision is O(log n). Counting at a past revision takes as many
 //! steps as keys were born or died since then while the ring remembers, and a walk of the range beyond. Compaction
 //! visits only subtrees that hold something to remove. Deleting a range takes O(log n) time and memory (`deleted`).
-//! The size of a range, with its history, is O(log n) too (`sizes`).
+//! The size of a range, with its history, is O(log n) too (`sizes`). So is the first key of a range in another order
+//! (`sorted`).
 //!
 //! What a million keys take, by [`KeyIndex::heap_bytes`]: 93 bytes each for 20 random bytes, 82 for paths of 40 bytes
 //! put in random order, 57 for the same in ascending order; every older revision that is retained adds 40 or more.
@@ -26,6 +27,7 @@
 mod check;
 mod covered;
 mod deleted;
+mod extremes;
 mod fields;
 mod liveness_log;
 mod load;
@@ -33,6 +35,7 @@ mod node;
 mod older_revisions;
 mod packed;
 mod sizes;
+mod sorted;
 mod tree;
 
 use std::ops::ControlFlow;
@@ -51,6 +54,7 @@ pub(crate) use deleted::Selection;
 pub(crate) use load::IndexLoader;
 pub(crate) use older_revisions::Removed;
 pub use sizes::{ChildSize, Children, RangeSize};
+pub use sorted::{Filter, SortBy, SortedWalk};
 
 use crate::budget::Budget;
 use crate::key_range::KeyRange;

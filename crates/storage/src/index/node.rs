@@ -6,6 +6,7 @@ use rusd_proto::ids::Revision;
 
 use super::KeyMeta;
 use super::deleted::Deleted;
+use super::extremes::CachedExtremes;
 use super::fields::{Older, Sub};
 use super::packed::PackedKeys;
 use crate::record::tombstone_bytes_of;
@@ -177,6 +178,7 @@ pub(super) struct Leaf {
     pub garbage_since: Revision,
     pub keys: PackedKeys<LEAF_ROOM>,
     slots: [Slot; LEAF_ROOM],
+    pub extremes: CachedExtremes,
 }
 
 /// A leaf may hold one key too many until it is split.
@@ -188,6 +190,7 @@ impl Leaf {
             garbage_since: NEVER,
             keys: PackedKeys::default(),
             slots: [Slot::NONE; LEAF_ROOM],
+            extremes: CachedExtremes::default(),
         }
     }
 
@@ -201,7 +204,15 @@ impl Leaf {
             garbage_since,
             keys,
             slots: std::array::from_fn(|at| slots.get(at).copied().unwrap_or(Slot::NONE)),
+            extremes: CachedExtremes::default(),
         }
+    }
+
+    /// Every change of a leaf begins here. It is copied if a view holds it.
+    pub(super) fn edit(leaf: &mut Arc<Self>) -> &mut Self {
+        let leaf = Arc::make_mut(leaf);
+        leaf.extremes.clear();
+        leaf
     }
 
     pub(super) fn slots(&self) -> &[Slot] {
@@ -275,6 +286,7 @@ pub(super) struct Child {
 pub(super) struct Inner {
     pub separators: PackedKeys<INNER_CHILDREN_MAX>,
     pub children: Vec<Child>,
+    pub extremes: CachedExtremes,
 }
 
 impl Clone for Inner {
@@ -285,6 +297,7 @@ impl Clone for Inner {
         Self {
             separators: self.separators.clone(),
             children,
+            extremes: CachedExtremes::default(),
         }
     }
 }
@@ -296,6 +309,13 @@ impl Drop for Inner {
 }
 
 impl Inner {
+    /// As [`Leaf::edit`].
+    pub(super) fn edit(inner: &mut Arc<Self>) -> &mut Self {
+        let inner = Arc::make_mut(inner);
+        inner.extremes.clear();
+        inner
+    }
+
     /// Reads the reference counts of all children, before each of them is changed. They are as many cache misses;
     /// plain reads overlap, whereas atomic changes wait for each other.
     fn touch_children(&self) {
@@ -341,6 +361,7 @@ impl Inner {
             Inner {
                 separators,
                 children,
+                extremes: CachedExtremes::default(),
             },
         )
     }
@@ -379,11 +400,11 @@ impl Inner {
             return false;
         }
         match (&mut left.node, &right.node) {
-            (Node::Leaf(left), Node::Leaf(right)) => Arc::make_mut(left).append(right),
+            (Node::Leaf(left), Node::Leaf(right)) => Leaf::edit(left).append(right),
             (Node::Inner(left), Node::Inner(right)) => {
                 let mut between = Vec::new();
                 self.separators.read(at, &mut between);
-                Arc::make_mut(left).append(&between, right);
+                Inner::edit(left).append(&between, right);
             }
             // All leaves are equally deep.
             _ => return false,

@@ -56,6 +56,10 @@ impl Tree {
         }
     }
 
+    pub(super) fn root(&self) -> &Node {
+        &self.root
+    }
+
     /// What is known of the whole tree.
     pub(super) fn summary(&self) -> &Summary {
         &self.summary
@@ -192,7 +196,7 @@ impl Tree {
             let Node::Inner(inner) = node else {
                 return;
             };
-            let inner = Arc::make_mut(inner);
+            let inner = Inner::edit(inner);
             let at = inner.child_of(key);
             node = &mut inner.children[at].node;
         }
@@ -272,7 +276,7 @@ const SWEPT_BYTES_MAX: usize = 4 << 20;
 
 type VisitSlot<'a> = dyn FnMut(&[u8], &Slot, Revision, bool) + 'a;
 
-fn is_before(at: At, revision: Revision) -> bool {
+pub(super) fn is_before(at: At, revision: Revision) -> bool {
     matches!(at, At::Revision(at) if at < revision)
 }
 
@@ -289,13 +293,13 @@ fn upsert_node(
     edit: &mut dyn FnMut(Option<&Slot>) -> Edit,
 ) -> (Delta, Option<Split>) {
     match node {
-        Node::Leaf(leaf) => upsert_leaf(Arc::make_mut(leaf), key, edit),
+        Node::Leaf(leaf) => upsert_leaf(Leaf::edit(leaf), key, edit),
         Node::Deleted(_) => {
             node.expand();
             upsert_node(node, key, edit)
         }
         Node::Inner(inner) => {
-            let inner = Arc::make_mut(inner);
+            let inner = Inner::edit(inner);
             let at = inner.child_of(key);
             let child = &mut inner.children[at];
             let (delta, split) = upsert_node(&mut child.node, key, edit);
@@ -379,13 +383,13 @@ fn upsert_leaf(
 fn remove_from_node(node: &mut Node, key: &[u8]) {
     match node {
         Node::Leaf(leaf) => {
-            let leaf = Arc::make_mut(leaf);
+            let leaf = Leaf::edit(leaf);
             if let Ok(at) = leaf.keys.search(key) {
                 leaf.remove(at);
             }
         }
         Node::Inner(inner) => {
-            let inner = Arc::make_mut(inner);
+            let inner = Inner::edit(inner);
             let at = inner.child_of(key);
             let child = &mut inner.children[at];
             remove_from_node(&mut child.node, key);
@@ -449,13 +453,13 @@ struct Sweep<'a> {
 impl Sweep<'_> {
     fn node(&mut self, node: &mut Node) -> ControlFlow<()> {
         match node {
-            Node::Leaf(leaf) => self.leaf(Arc::make_mut(leaf)),
+            Node::Leaf(leaf) => self.leaf(Leaf::edit(leaf)),
             Node::Deleted(_) => {
                 node.expand();
                 self.node(node)
             }
             Node::Inner(inner) => {
-                let inner = Arc::make_mut(inner);
+                let inner = Inner::edit(inner);
                 let mut flow = ControlFlow::Continue(());
                 for child in &mut inner.children {
                     if child.summary.garbage_since > self.limit {

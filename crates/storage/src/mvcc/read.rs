@@ -7,7 +7,7 @@ use rusd_proto::ids::Revision;
 use super::shared::Shared;
 use crate::budget::Budget;
 use crate::error::{StorageError, StorageResult};
-use crate::index::{IndexView, KeyMeta};
+use crate::index::{IndexView, KeyMeta, SortedWalk};
 use crate::key_range::KeyRange;
 use crate::record::Record;
 use crate::revision::{At, RecordRevision};
@@ -77,6 +77,14 @@ pub trait ReadAt {
         budget: &Budget,
         visit: &mut dyn FnMut(&[u8], &KeyMeta) -> ControlFlow<()>,
     ) -> StorageResult<Option<KeyRange>>;
+    /// Continues a walk in another order, until the budget is spent. True at its end.
+    fn walk_sorted(
+        &self,
+        walk: &mut SortedWalk,
+        at: At,
+        budget: &Budget,
+        visit: &mut dyn FnMut(&[u8], &KeyMeta),
+    ) -> StorageResult<bool>;
     /// The key, if alive.
     fn get(&self, key: &[u8], at: At) -> StorageResult<Option<KeyMeta>>;
     /// The record of a revision that `get` or `walk` returned for the same `at`.
@@ -220,6 +228,19 @@ impl<R: Readable> ReadAt for R {
         visit: &mut dyn FnMut(&[u8], &KeyMeta) -> ControlFlow<()>,
     ) -> StorageResult<Option<KeyRange>> {
         self.reading().walk_within(range, at, budget, visit)
+    }
+
+    fn walk_sorted(
+        &self,
+        walk: &mut SortedWalk,
+        at: At,
+        budget: &Budget,
+        visit: &mut dyn FnMut(&[u8], &KeyMeta),
+    ) -> StorageResult<bool> {
+        let reading = self.reading();
+        let at = reading.resolve(at)?;
+        let is_done = reading.index.walk_sorted(walk, at, budget, visit);
+        reading.check_floor(at).map(|()| is_done)
     }
 
     fn get(&self, key: &[u8], at: At) -> StorageResult<Option<KeyMeta>> {

@@ -30,6 +30,7 @@ fn check_node(
     is_root: bool,
     last: &mut Option<Vec<u8>>,
 ) -> usize {
+    node.check_extremes();
     match node {
         Node::Leaf(leaf) => {
             assert!(is_root || !leaf.keys.is_empty(), "an empty leaf");
