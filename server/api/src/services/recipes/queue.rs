@@ -49,12 +49,19 @@ impl Queue {
         }
     }
 
+    /// Asks for the newest key.
+    fn back(&self) -> pb::RangeRequest {
+        pb::RangeRequest {
+            sort_order: SortOrder::Descend.into(),
+            ..self.front()
+        }
+    }
+
     /// Asks for the newest key of those created before a revision.
     fn before(&self, revision: i64) -> pb::RangeRequest {
         pb::RangeRequest {
-            sort_order: SortOrder::Descend.into(),
             max_create_revision: revision - 1,
-            ..self.front()
+            ..self.back()
         }
     }
 
@@ -96,30 +103,35 @@ impl Queue {
         value: Option<Bytes>,
     ) -> Result<Place, EtcdError> {
         let key = self.key_of(lease);
-        let with_front = |request| vec![request, Request::RequestRange(self.front())];
+        // The write finds the key ahead. A later read would have to pass over those that have joined since.
+        let behind = |ahead, request| vec![Request::RequestRange(ahead), request];
         for _ in 0..JOIN_ATTEMPTS_MAX {
-            let create = with_front(put(&key, value.clone().unwrap_or_default(), lease));
+            let create = behind(
+                self.back(),
+                put(&key, value.clone().unwrap_or_default(), lease),
+            );
             let find = vec![Request::RequestRange(only(&key))];
             let mut txn = agent.if_created_at(&key, 0, create, find).await?;
             agent.prove();
             let header = txn.header.unwrap_or_default();
-            let found = record(&txn, 0)?.map(|kv| kv.create_revision);
+            let own = record(&txn, 0)?.filter(|_| !txn.succeeded);
+            let found = own.map(|kv| kv.create_revision);
             if let Some(created) = found {
                 let adopt = value
                     .clone()
                     .map_or_else(|| touch(&key), |value| put(&key, value, lease));
                 txn = agent
-                    .if_created_at(&key, created, with_front(adopt), vec![])
+                    .if_created_at(&key, created, behind(self.before(created), adopt), vec![])
                     .await?;
             }
             if !txn.succeeded {
                 continue;
             }
             let created = found.unwrap_or(header.revision);
-            let is_first = record(&txn, 1)?.is_none_or(|kv| kv.create_revision == created);
+            let ahead = record(&txn, 0)?.map(|kv| kv.key);
             return Ok(Place {
                 // What an earlier call has won is not lost by giving up this one.
-                is_kept: is_first && found.is_some(),
+                is_kept: ahead.is_none() && found.is_some(),
                 must_leave: agent.api.waiters_leave.subscribe(),
                 agent,
                 queue: self,
@@ -127,7 +139,7 @@ impl Queue {
                 created,
                 header,
                 written: txn.header.unwrap_or_default(),
-                is_first,
+                ahead,
             });
         }
         Err(failure(
@@ -165,7 +177,8 @@ pub(super) struct Place {
     pub(super) header: pb::ResponseHeader,
     /// When this call put the key.
     written: pb::ResponseHeader,
-    is_first: bool,
+    /// The key before it at that revision.
+    ahead: Option<Bytes>,
     is_kept: bool,
     must_leave: watch::Receiver<bool>,
 }
@@ -174,9 +187,9 @@ impl Place {
     /// Waits until it is the first, and says when that was seen. None if it was lost meanwhile, as with its lease.
     pub(super) async fn turn(&mut self) -> Result<Option<pb::ResponseHeader>, EtcdError> {
         let mut must_leave = self.must_leave.clone();
-        let turn = match self.is_first {
-            true => Some(self.written),
-            false => tokio::select! {
+        let turn = match self.ahead {
+            None => Some(self.written),
+            Some(_) => tokio::select! {
                 turn = self.outwait_while_permitted() => turn?,
                 () = async { drop(must_leave.wait_for(|it| *it).await) } => {
                     // As with etcd, whose clients see their connection close.
@@ -208,6 +221,9 @@ impl Place {
     }
 
     async fn outwait_others(&self) -> Result<Option<pb::ResponseHeader>, EtcdError> {
+        if let Some(ahead) = &self.ahead {
+            self.until_deleted(ahead, self.written.revision).await?;
+        }
         loop {
             match self.agent.outlast(|| self.look()).await? {
                 ControlFlow::Break(turn) => return Ok(turn),

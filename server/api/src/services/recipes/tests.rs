@@ -266,3 +266,13 @@ async fn a_waiter_wins_after_one_round_trip() {
     })
     .await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn joining_a_queue_takes_one_write_and_no_read() {
+    contest(async |member| {
+        Writer::of(&member.api.context().status.raft).set_reads_are_local(false);
+        member.passes_to(member.enter(2).await).await;
+        assert_eq!(member.confirmations.get(), 1);
+    })
+    .await;
+}
