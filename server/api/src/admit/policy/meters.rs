@@ -110,22 +110,24 @@ impl Meters {
         let old = &self.policies;
         let has_same_bound =
             |prefix: &[u8]| old.max_history_bytes(prefix) == policies.max_history_bytes(prefix);
-        let quotas = policies
-            .quotas()
-            .iter()
-            .map(|quota| match old.find_quota(&quota.prefix) {
-                Ok(at) if old.quotas()[at] == *quota && has_same_bound(&quota.prefix) => {
-                    self.quotas[at].clone()
-                }
+        let mut next = 0;
+        let quotas = policies.quotas().iter().map(|quota| {
+            match unchanged(old.quotas(), quota, &mut next, || {
+                old.find_quota(&quota.prefix)
+            }) {
+                Some(at) if has_same_bound(&quota.prefix) => self.quotas[at].clone(),
                 _ => Arc::new(QuotaMeter {
                     in_flight: InFlight::default(),
                     exceeded: Count::new("quota", quota.dry_run),
                 }),
-            });
+            }
+        });
+        let mut next = 0;
         let limits = policies.limits().iter().map(|limit| {
-            match old.find_limit(&limit.user, &limit.prefix) {
-                Ok(at) if old.limits()[at] == *limit => self.limits[at].clone(),
-                _ => Arc::new(LimitMeter {
+            let find = || old.find_limit(&limit.user, &limit.prefix);
+            match unchanged(old.limits(), limit, &mut next, find) {
+                Some(at) => self.limits[at].clone(),
+                None => Arc::new(LimitMeter {
                     buckets: Mutex::default(),
                     exceeded: Count::new("limit", limit.dry_run),
                 }),
@@ -137,5 +139,36 @@ impl Meters {
             quotas,
             limits,
         }
+    }
+}
+
+/// Where `old` has the same policy. Both versions are sorted, so most are at `next` and need no search.
+fn unchanged<T: PartialEq>(
+    old: &[T],
+    policy: &T,
+    next: &mut usize,
+    find: impl FnOnce() -> Result<usize, usize>,
+) -> Option<usize> {
+    let is_at = |at: &usize| old.get(*at) == Some(policy);
+    let at = Some(*next)
+        .filter(is_at)
+        .or_else(|| find().ok().filter(is_at))?;
+    *next = at + 1;
+    Some(at)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_the_policies_at_a_change_are_searched_for() {
+        let (old, mut next, mut searches) = (Vec::from_iter((0..1_000).map(|n| 2 * n)), 0, 0);
+        for new in (0..2_000).filter(|n| n % 2 == 0 && *n != 600 || *n == 901) {
+            let at = super::unchanged(&old, &new, &mut next, || {
+                searches += 1;
+                old.binary_search(&new)
+            });
+            assert_eq!(at, old.binary_search(&new).ok());
+        }
+        assert_eq!(searches, 2);
     }
 }
