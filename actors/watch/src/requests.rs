@@ -51,6 +51,8 @@ impl Hub {
             watcher.next_revision = revision + 1;
             watcher.start_revision = revision;
         }
+        let latest = &mut self.streams[stream].latest_start;
+        *latest = watcher.start_revision.max(*latest);
         self.admit(watcher);
     }
 
@@ -93,13 +95,12 @@ impl Hub {
     /// Answered only if everything through the hub's revision is on its way on this stream (W-16).
     fn progress(&mut self, stream: u32) {
         let watching = &self.streams[stream];
+        let has_started = |key: &u32| self.watchers[*key].start_revision <= self.revision;
         let complete = watching.is_synced()
             && watching.lost.is_empty()
             && !watching.watchers.is_empty()
-            && watching
-                .watchers
-                .values()
-                .all(|key| self.watchers[*key].start_revision <= self.revision);
+            // The watcher that starts last may be cancelled.
+            && (watching.latest_start <= self.revision || watching.watchers.values().all(has_started));
         if complete {
             self.respond(stream, NO_WATCH, self.revision, Content::ProgressOfAll);
         } else {

@@ -17,6 +17,8 @@ pub struct Stream {
     /// Ids of watches that compaction ended and their client has not cancelled yet. As in etcd they stay taken
     /// and hold progress back until then.
     pub lost: BTreeSet<i64>,
+    /// No watcher starts above this revision.
+    pub latest_start: i64,
     /// The next id that the server picks, unless it is taken.
     next_id: i64,
     /// Watchers to be fed from the ring, in turn.
@@ -50,6 +52,7 @@ impl Stream {
             sink,
             watchers: BTreeMap::new(),
             lost: BTreeSet::new(),
+            latest_start: 0,
             next_id: 0,
             recent: VecDeque::new(),
             old: VecDeque::new(),

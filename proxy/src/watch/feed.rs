@@ -74,7 +74,10 @@ impl Running {
         }
         let _memory = watches.reserve(FEED_BYTES + topic.key.len() + topic.range_end.len())?;
         let mut subscribers = Subscribers::new(watches.budget);
-        subscribers.upstream = upstream.as_ref().map_or(0, |it| it.number);
+        if let Some(upstream) = upstream {
+            subscribers.upstream = upstream.number;
+            let _has_no_other_cluster = subscribers.follow(upstream);
+        }
         let feed = Arc::new(Feed {
             watches: watches.clone(),
             topic: topic.clone(),
@@ -125,7 +128,7 @@ impl Subscription {
     ) -> Option<(Self, SinkReader)> {
         let key_bytes = topic.key.len() + topic.range_end.len();
         let _memory = watches.reserve(SUBSCRIPTION_BYTES + key_bytes)?;
-        let id = StreamId(watches.next_subscription.fetch_add(1, Ordering::Relaxed));
+        let id = watches.next_id();
         let bytes = part_of_one(
             watches.budget.clients.unread_events,
             limits::SINK.bytes,

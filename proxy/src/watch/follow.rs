@@ -170,7 +170,7 @@ impl Feed {
         mut upstream: Upstream,
         compacted: &mut i64,
     ) -> Result<Infallible, Status> {
-        self.update(|it| it.accept(upstream.header, upstream.through))?;
+        self.update(|it| it.follow(&upstream))?;
         self.progress.notify_one();
         loop {
             tokio::select! {
@@ -218,7 +218,7 @@ impl Feed {
         let ring_bytes =
             limits::RING_BYTES.min(self.watches.budget.limit.scale_usize(RINGS_BYTES) / feeds);
         self.update(|it| {
-            it.header = Some(upstream.header);
+            (it.header, it.cursor.taken) = (Some(upstream.header), upstream.watch.taken);
             it.hub.limit_ring(ring_bytes);
             it.hub.relay(upstream.revisions.drain(..), upstream.through);
             match received {

@@ -17,6 +17,7 @@ mod access;
 mod feed;
 mod follow;
 mod history;
+mod idle;
 mod output;
 mod progress;
 mod session;
@@ -35,11 +36,12 @@ use feed::Running;
 use futures_util::stream::{BoxStream, StreamExt, try_unfold};
 use parking_lot::Mutex;
 use rusd_messages::MemoryBudget;
+use rusd_messages::watch::StreamId;
 use rusd_proto::etcdserverpb::WatchCreateRequest;
 use rusd_proto::etcdserverpb::watch_create_request::FilterType;
 use session::Session;
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 use stream::{Route, Stream};
@@ -161,6 +163,10 @@ impl Watches {
         };
         let caller = Caller::default().with_leader();
         Upstream::open(Access::new(self, &topic, &caller), Route::Own, 0).await
+    }
+
+    fn next_id(&self) -> StreamId {
+        StreamId(self.next_subscription.fetch_add(1, Ordering::Relaxed))
     }
 
     fn feed(&self, topic: &Topic) -> Option<Arc<Running>> {

@@ -3,8 +3,8 @@
 //! A client resumes every watch after the revision of the answer. So all events through that revision must come
 //! before the answer, and all later ones after it.
 //!
-//! A round asks each feed. If one answers below a revision that the client has seen, that revision becomes a barrier.
-//! Later events are then held back until all feeds have reached it.
+//! A round asks each feed, or its [group](super::idle). If one answers below a revision that the client has seen, that
+//! revision becomes a barrier. Later events are then held back until all feeds have reached it.
 
 use bytes::Bytes;
 use rusd_messages::watch::pieces::revision_of;
@@ -29,8 +29,8 @@ pub struct Progress {
     /// Set while `sent` is a barrier.
     held: Option<Vec<Response>>,
     held_bytes: usize,
-    /// Whether another request came during this round.
-    again: bool,
+    /// Whether a request waits for a round. The answers of one that has begun may be too old for it.
+    pub is_requested: bool,
 }
 
 impl Progress {
@@ -42,20 +42,23 @@ impl Progress {
         self.held.is_some()
     }
 
-    /// Takes a request of the client.
-    pub fn request(&mut self, feeds: impl Iterator<Item = StreamId>) {
-        // Answers that have come already may be too old for this request.
-        self.again = self.is_active();
-        if !self.again {
-            self.waiting.extend(feeds);
-            self.to_ask.extend(&self.waiting);
-        }
+    /// Begins a round, or adds feeds to it.
+    pub fn ask(&mut self, feeds: impl IntoIterator<Item = StreamId>) {
+        let new = feeds.into_iter().filter(|it| self.waiting.insert(*it));
+        self.to_ask.extend(new);
+    }
+
+    /// Ends the round, if there is one, and requests another in its place.
+    pub fn restart(&mut self) {
+        self.is_requested |= self.is_active();
+        self.end_round();
     }
 
     /// Ends the round, and releases what it has held back.
     pub fn end_round(&mut self) {
         self.waiting.clear();
-        self.reached.clear();
+        self.reached = HashMap::new();
+        self.to_ask.clear();
         self.held_bytes = 0;
         for response in self.held.take().unwrap_or_default() {
             self.send(response);
@@ -90,11 +93,7 @@ impl Progress {
                 content: Content::ProgressOfAll,
             });
         }
-        let feeds = std::mem::take(&mut self.reached).into_keys();
         self.end_round();
-        if self.again {
-            self.request(feeds);
-        }
     }
 
     /// Passes a response on, as far as the barrier allows.
@@ -174,7 +173,7 @@ mod tests {
     /// The client has seen revision 7 of A, and B is at 5.
     fn at_a_barrier() -> Progress {
         let mut progress = Progress::default();
-        progress.request([A, B].into_iter());
+        progress.ask([A, B]);
         progress.reached(B, 5);
         progress.send(events(0, &[7]));
         progress.to_ask.clear();

@@ -2,22 +2,24 @@
 
 use super::access::{Access, Verdict};
 use super::feed::Subscription;
+use super::idle::Idle;
 use super::output::Output;
 use super::progress::Progress;
+use super::stream::Cursor;
 use super::upstream::HUB_KEY;
 use super::{Topic, Watches};
 use crate::cluster::Caller;
 use crate::wire::{self, Requests};
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, OptionFuture};
-use futures_util::stream::{self, BoxStream, SelectAll, StreamExt, TryStreamExt};
+use futures_util::future::{BoxFuture, FutureExt, OptionFuture};
+use futures_util::stream::{self, BoxStream, FuturesUnordered, SelectAll, StreamExt, TryStreamExt};
 use rusd_messages::watch::{
     Content, Response, Seen, SinkReader, StreamId, StreamRequest, WatchRefusal,
 };
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::watch_request::RequestUnion;
 use rusd_proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::task::{Poll, ready};
 use std::time::Duration;
@@ -47,6 +49,7 @@ struct Watcher {
     /// Its id in the hub. It is never used again, so late responses to a cancelled watcher reach nobody.
     serial: i64,
     subscription: StreamId,
+    start_revision: i64,
     /// It has been sent all its events through this revision.
     sent_through: i64,
     /// The answers to progress requests before its confirmation. Those say nothing about it.
@@ -92,6 +95,11 @@ pub struct Session {
     last_serial: i64,
     header: ResponseHeader,
     progress: Progress,
+    idle: Idle,
+    /// The answers that this round awaits for groups of idle subscriptions.
+    groups: FuturesUnordered<BoxFuture<'static, (StreamId, Option<i64>)>>,
+    /// The start revision and the serial of each watcher that began in the future.
+    starts: BTreeSet<(i64, i64)>,
     hold_until: Option<Instant>,
     output: Output,
 }
@@ -145,6 +153,15 @@ fn batches(id: StreamId, mut reader: SinkReader) -> BoxStream<'static, Batch> {
     batches.chain(stream::iter([(id, Vec::new())])).boxed()
 }
 
+fn cursor_of(subscriptions: &HashMap<StreamId, Subscription>, id: StreamId) -> Option<Cursor> {
+    subscriptions
+        .get(&id)?
+        .feed()
+        .subscribers
+        .lock()
+        .cursor_of(id)
+}
+
 impl Session {
     pub fn new(watches: Arc<Watches>, caller: Caller, requests: Requests) -> Self {
         let (shared, asking) = (watches.clone(), caller.clone());
@@ -170,6 +187,9 @@ impl Session {
             last_serial: 0,
             header: ResponseHeader::default(),
             progress: Progress::default(),
+            idle: Idle::default(),
+            groups: FuturesUnordered::new(),
+            starts: BTreeSet::new(),
             hold_until: None,
             output: Output::default(),
         }
@@ -195,20 +215,49 @@ impl Session {
                     self.repeated = None;
                     self.execute(command?);
                 }
+                Some((id, revision)) = self.groups.next() => self.group_reached(id, revision),
                 Some(()) = held_too_long => self.progress.end_round(),
             }
-            for id in self.progress.to_ask.drain(..) {
-                if let Some(feed) = self.subscriptions.get(&id).map(Subscription::feed) {
-                    let lowest = self.progress.sent;
-                    feed.subscribers.lock().progress_wanted.insert(id, lowest);
-                    feed.progress.notify_one();
-                }
-            }
+            self.ask_for_progress();
             self.hold_until = self
                 .progress
                 .is_holding()
                 .then(|| hold_until.unwrap_or_else(|| Instant::now() + HOLD_MAX));
         }
+    }
+
+    /// Begins a requested round if none is under way, and asks the feeds and groups that the round waits for.
+    fn ask_for_progress(&mut self) {
+        if !self.progress.is_active() {
+            self.groups.clear();
+            if std::mem::take(&mut self.progress.is_requested) {
+                let subscriptions = &self.subscriptions;
+                self.progress
+                    .ask(self.idle.begin_round(|id| cursor_of(subscriptions, id)));
+            }
+        }
+        let lowest = self.progress.sent;
+        for id in self.progress.to_ask.drain(..) {
+            if let Some(feed) = self.subscriptions.get(&id).map(Subscription::feed) {
+                feed.subscribers.lock().progress_wanted.insert(id, lowest);
+                feed.progress.notify_one();
+            } else {
+                self.groups
+                    .push(self.idle.ask(id, lowest).map(move |it| (id, it)).boxed());
+            }
+        }
+    }
+
+    fn group_reached(&mut self, id: StreamId, revision: Option<i64>) {
+        self.progress.ask(self.idle.take_woken());
+        // A member does not answer before all watches of a stream have started (W-16).
+        let have_started = |at: &i64| self.starts.last().is_none_or(|(start, _)| start <= at);
+        let revision = match self.idle.has_group(id) {
+            true => revision.filter(have_started).unwrap_or(0),
+            // Each of its members now answers for itself.
+            false => i64::MAX,
+        };
+        self.progress.reached(id, revision);
     }
 
     fn receive(&mut self, id: StreamId, batch: Vec<(Response, bool)>) -> Result<(), Status> {
@@ -227,6 +276,7 @@ impl Session {
         if let Some(subscribers) = feed.subscribers.try_lock() {
             self.header = subscribers.header.unwrap_or(self.header);
         }
+        let mut has_created = false;
         for (mut response, _) in batch {
             if matches!(response.content, Content::ProgressOfAll) {
                 self.progress.reached(id, response.revision);
@@ -236,12 +286,17 @@ impl Session {
                     watcher.note(&response, &self.progress);
                 }
                 if matches!(response.content, Content::Created) {
-                    self.is_creating = false;
+                    (self.is_creating, has_created) = (false, true);
+                    self.idle.activate(id);
                     self.confirm(response);
                 } else {
                     self.progress.send(response);
                 }
             }
+        }
+        // The confirmation has ended any round.
+        if has_created {
+            self.idle.settle(id, cursor_of(&self.subscriptions, id));
         }
         Ok(())
     }
@@ -261,19 +316,15 @@ impl Session {
                 }
             }
             Command::Cancel(watch_id) => self.cancel(watch_id),
-            Command::Progress => self.progress.request(self.subscriptions.keys().copied()),
+            Command::Progress => self.progress.is_requested = true,
             Command::Nothing => {}
         }
     }
 
     /// Sends a response that changes the set of watchers. A round of progress starts again with the new set.
     fn confirm(&mut self, response: Response) {
-        let was_active = self.progress.is_active();
-        self.progress.end_round();
+        self.progress.restart();
         self.progress.send(response);
-        if was_active {
-            self.progress.request(self.subscriptions.keys().copied());
-        }
     }
 
     fn create(
@@ -319,6 +370,7 @@ impl Session {
         let watcher = Watcher {
             serial,
             subscription: subscription.id,
+            start_revision: request.start_revision,
             sent_through: match request.start_revision {
                 0 => verdict.header.revision,
                 start => verdict.header.revision.min(start - 1),
@@ -333,6 +385,9 @@ impl Session {
         };
         self.watchers.insert(watch_id, watcher);
         self.ids_by_serial.insert(serial, watch_id);
+        if request.start_revision > verdict.header.revision {
+            self.starts.insert((request.start_revision, serial));
+        }
         self.is_creating = true;
         Ok(())
     }
@@ -372,6 +427,7 @@ impl Session {
         };
         let (id, serial) = (watcher.subscription, watcher.serial);
         self.ids_by_serial.remove(&serial);
+        self.starts.remove(&(watcher.start_revision, serial));
         if let Some(subscription) = self.subscriptions.get_mut(&id) {
             let cancel = StreamRequest::Cancel { watch_id: serial };
             subscription.feed().update(|it| it.hub.request(id, cancel));
@@ -379,6 +435,7 @@ impl Session {
             if subscription.watchers == 0 {
                 self.topics.remove(&subscription.feed().topic);
                 self.subscriptions.remove(&id);
+                self.idle.remove(id);
             }
         }
         self.confirm(Response {

@@ -5,10 +5,11 @@ use crate::cluster::{Caller, too_large};
 use crate::{methods, wire};
 use futures_util::future::{Fuse, FutureExt};
 use parking_lot::Mutex;
+use rusd_messages::watch::StreamId;
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::watch_request::RequestUnion;
 use rusd_proto::etcdserverpb::{self as pb, WatchResponse};
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -30,6 +31,8 @@ const RESPONSE_BYTES_MIN: usize = 256;
 pub const ALL: i64 = -1;
 
 pub type Stream = Mutex<State>;
+/// The subscriptions of one client that were [idle](super::idle), and whose watch has since had a response or ended.
+pub(super) type Woken = Arc<Mutex<BTreeSet<StreamId>>>;
 type Queued = (
     Result<Box<WatchResponse>, Status>,
     Option<OwnedSemaphorePermit>,
@@ -46,6 +49,8 @@ pub(crate) enum Route {
 }
 
 pub struct State {
+    /// It differs from the IDs of all subscriptions.
+    id: StreamId,
     /// It is drained into the connection at once. A watch sends two requests, and those for progress are paced.
     requests: mpsc::UnboundedSender<pb::WatchRequest>,
     slots: HashMap<i64, Slot>,
@@ -65,12 +70,36 @@ pub struct State {
 
 struct Slot {
     queue: mpsc::Sender<Queued>,
+    /// How many responses were put into it.
+    delivered: u64,
+    start: Start,
+    /// The next response wakes them.
+    idle: HashMap<StreamId, Woken>,
+}
+
+impl Slot {
+    fn wake(&mut self) {
+        for (subscription, woken) in self.idle.drain() {
+            woken.lock().insert(subscription);
+        }
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.wake();
+    }
+}
+
+/// When a watch began.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Start {
     asked_before: u64,
     /// The member's revision and the number of answers at the confirmation.
     created: Option<(i64, u64)>,
 }
 
-impl Slot {
+impl Start {
     /// Whether an answer holds for this watch. In etcd, a confirmation can overtake the answer to an earlier request,
     /// which says nothing about the history that this watch has yet to get.
     fn is_covered(&self, answered: u64, revision: i64) -> bool {
@@ -80,9 +109,34 @@ impl Slot {
                     && (revision > created_revision || answered > self.asked_before)
             })
     }
+
+    /// An answer that holds for the result holds for both confirmed watches.
+    pub(super) fn and(self, other: Self) -> Self {
+        let [a, b] = [self, other].map(|it| it.created.unwrap_or_default());
+        Self {
+            asked_before: self.asked_before.max(other.asked_before),
+            created: Some((a.0.max(b.0), a.1.max(b.1))),
+        }
+    }
 }
 
 impl State {
+    pub(super) fn new(id: StreamId, requests: mpsc::UnboundedSender<pb::WatchRequest>) -> Self {
+        Self {
+            id,
+            requests,
+            slots: HashMap::new(),
+            last_id: 0,
+            creating: VecDeque::new(),
+            waiting: HashMap::new(),
+            is_asking: false,
+            asked: 0,
+            answered: 0,
+            progress: pb::ResponseHeader::default(),
+            failure: None,
+        }
+    }
+
     fn send(&self, request: RequestUnion) {
         let request_union = Some(request);
         let _failed = self.requests.send(pb::WatchRequest { request_union });
@@ -95,12 +149,13 @@ impl State {
     }
 
     fn deliver(&mut self, id: i64, queued: Queued) {
+        let Some(slot) = self.slots.get_mut(&id) else {
+            return;
+        };
+        slot.delivered += 1;
+        slot.wake();
         // A watch must end rather than miss a response.
-        if self
-            .slots
-            .get(&id)
-            .is_some_and(|it| it.queue.try_send(queued).is_err())
-        {
+        if slot.queue.try_send(queued).is_err() {
             self.slots.remove(&id);
         }
     }
@@ -108,7 +163,8 @@ impl State {
     /// Passes the last answer to a watch, if it holds for that.
     fn tell_progress(&mut self, id: i64) -> bool {
         let slot = self.slots.get(&id);
-        let is_covered = slot.is_none_or(|it| it.is_covered(self.answered, self.progress.revision));
+        let is_covered =
+            slot.is_none_or(|it| it.start.is_covered(self.answered, self.progress.revision));
         if is_covered {
             let response = WatchResponse {
                 header: Some(self.progress),
@@ -120,7 +176,7 @@ impl State {
         is_covered
     }
 
-    fn route(
+    pub(super) fn route(
         &mut self,
         response: WatchResponse,
         fits: Result<(), Status>,
@@ -130,7 +186,7 @@ impl State {
         if response.created {
             id = self.creating.pop_front().unwrap_or(ALL);
             if let Some(slot) = self.slots.get_mut(&id) {
-                slot.created = Some((header.revision, self.answered));
+                slot.start.created = Some((header.revision, self.answered));
             }
         } else if id == ALL {
             (self.answered, self.progress, self.is_asking) = (self.answered + 1, header, false);
@@ -145,7 +201,7 @@ impl State {
         self.deliver(id, (fits.map(|()| Box::new(response)), share));
     }
 
-    fn end(&mut self, failure: Option<Status>) {
+    pub(super) fn end(&mut self, failure: Option<Status>) {
         for id in self.slots.keys().copied().collect::<Vec<_>>() {
             self.tell_progress(id);
         }
@@ -167,18 +223,7 @@ impl Watches {
 
     fn start(self: &Arc<Self>, caller: Caller) -> Arc<Stream> {
         let (requests, outbox) = mpsc::unbounded_channel();
-        let stream = Arc::new(Mutex::new(State {
-            requests,
-            slots: HashMap::new(),
-            last_id: 0,
-            creating: VecDeque::new(),
-            waiting: HashMap::new(),
-            is_asking: false,
-            asked: 0,
-            answered: 0,
-            progress: pb::ResponseHeader::default(),
-            failure: None,
-        }));
+        let stream = Arc::new(Mutex::new(State::new(self.next_id(), requests)));
         let (this, weak) = (self.clone(), Arc::downgrade(&stream));
         tokio::spawn(async move {
             let failure = this.run(&caller, &weak, outbox).await.err();
@@ -253,41 +298,115 @@ impl Watches {
     }
 }
 
+/// How many responses of a watch have been taken.
+#[derive(Clone, Default)]
+pub(super) struct Cursor {
+    pub(super) stream: Weak<Stream>,
+    watch: i64,
+    pub(super) taken: u64,
+}
+
+impl Cursor {
+    /// Has the next response of the watch wake a subscription. Returns the ID of the stream and the start of the watch.
+    /// None if a response is ahead of this cursor, or the watch has ended.
+    pub(super) fn wake_on_next(
+        &self,
+        subscription: StreamId,
+        woken: &Woken,
+    ) -> Option<(StreamId, Start)> {
+        let stream = self.stream.upgrade()?;
+        let state = &mut *stream.lock();
+        let slot = state.slots.get_mut(&self.watch)?;
+        (slot.delivered == self.taken && slot.start.created.is_some()).then(|| {
+            slot.idle.insert(subscription, woken.clone());
+            (state.id, slot.start)
+        })
+    }
+
+    /// Undoes [`wake_on_next`](Self::wake_on_next).
+    pub(super) fn forget(&self, subscription: StreamId) {
+        if let Some(stream) = self.stream.upgrade()
+            && let Some(slot) = stream.lock().slots.get_mut(&self.watch)
+        {
+            slot.idle.remove(&subscription);
+        }
+    }
+}
+
 /// Dropping it cancels the watch.
 pub struct Watch {
     stream: Arc<Stream>,
     id: i64,
     responses: mpsc::Receiver<Queued>,
+    pub(super) taken: u64,
+    is_on_member: bool,
 }
 
 impl Watch {
-    pub fn new(stream: Arc<Stream>, mut request: pb::WatchCreateRequest) -> Self {
+    pub fn new(stream: Arc<Stream>, request: pb::WatchCreateRequest) -> Self {
+        Self::with(stream, true, |state, watch_id| {
+            state.creating.push_back(watch_id);
+            state.send(RequestUnion::CreateRequest(pb::WatchCreateRequest {
+                watch_id,
+                ..request
+            }));
+            Start {
+                asked_before: state.asked,
+                created: None,
+            }
+        })
+    }
+
+    /// One that the member does not know. It gets only new answers about progress that hold for `start`.
+    pub(super) fn for_progress(stream: Arc<Stream>, start: Start) -> Self {
+        Self::with(stream, false, |state, _| {
+            start.and(Start {
+                asked_before: 0,
+                created: Some((0, state.answered)),
+            })
+        })
+    }
+
+    fn with(
+        stream: Arc<Stream>,
+        is_on_member: bool,
+        begin: impl FnOnce(&mut State, i64) -> Start,
+    ) -> Self {
         let (queue, responses) = mpsc::channel(2 * QUEUED_BYTES_MAX / RESPONSE_BYTES_MIN);
         let mut state = stream.lock();
         state.last_id += 1;
-        let (id, asked_before) = (state.last_id, state.asked);
+        let id = state.last_id;
         if state.failure.is_none() {
-            request.watch_id = id;
             let slot = Slot {
                 queue,
-                asked_before,
-                created: None,
+                delivered: 0,
+                start: begin(&mut state, id),
+                idle: HashMap::new(),
             };
             state.slots.insert(id, slot);
-            state.creating.push_back(id);
-            state.send(RequestUnion::CreateRequest(request));
         }
         drop(state);
         Self {
             stream,
             id,
             responses,
+            taken: 0,
+            is_on_member,
+        }
+    }
+
+    pub(super) fn cursor(&self) -> Cursor {
+        Cursor {
+            stream: Arc::downgrade(&self.stream),
+            watch: self.id,
+            taken: self.taken,
         }
     }
 
     /// The future may be dropped without losing a response.
     pub async fn next(&mut self) -> Result<WatchResponse, Status> {
         if let Some((response, _share)) = self.responses.recv().await {
+            self.taken += 1;
             return response.map(|it| *it);
         }
         let failure = self.stream.lock().failure.clone();
@@ -309,9 +428,11 @@ impl Drop for Watch {
         let (mut state, watch_id) = (self.stream.lock(), self.id);
         state.slots.remove(&watch_id);
         state.waiting.remove(&watch_id);
-        state.send(RequestUnion::CancelRequest(pb::WatchCancelRequest {
-            watch_id,
-        }));
+        if self.is_on_member {
+            state.send(RequestUnion::CancelRequest(pb::WatchCancelRequest {
+                watch_id,
+            }));
+        }
     }
 }
 
@@ -321,8 +442,7 @@ mod tests {
 
     #[test]
     fn progress_that_a_confirmation_has_overtaken_does_not_count() {
-        let slot = |created| Slot {
-            queue: mpsc::channel(1).0,
+        let slot = |created| Start {
             asked_before: 3,
             created,
         };

@@ -1,5 +1,7 @@
 //! The core of a feed: a watch hub, and the streams that subscribe to it.
 
+use super::stream::Cursor;
+use super::upstream::Upstream;
 use crate::cluster::Caller;
 use rusd_messages::MemoryBudget;
 use rusd_messages::watch::{Sink, StreamId};
@@ -30,6 +32,8 @@ pub struct Subscribers {
     pub header: Option<ResponseHeader>,
     /// The number of the watch on the cluster. A new subscriber needs a check that began after it was created.
     pub upstream: u64,
+    /// The responses of that watch that the hub has.
+    pub(super) cursor: Cursor,
     callers: HashMap<StreamId, Caller>,
     /// Why streams were evicted, until they leave.
     evicted: HashMap<StreamId, Status>,
@@ -49,6 +53,7 @@ impl Subscribers {
             budget,
             header: None,
             upstream: 0,
+            cursor: Cursor::default(),
             callers: HashMap::new(),
             evicted: HashMap::new(),
             progress_wanted: HashMap::new(),
@@ -112,6 +117,18 @@ impl Subscribers {
         }
         self.hub.lagged(revision);
         Ok(())
+    }
+
+    /// Takes a new watch on the cluster as the source of events.
+    pub(super) fn follow(&mut self, upstream: &Upstream) -> Result<(), Status> {
+        self.accept(upstream.header, upstream.through)?;
+        self.cursor = upstream.watch.cursor();
+        Ok(())
+    }
+
+    /// How far a stream has read the watch on the cluster. None if it lacks anything that the hub has.
+    pub(super) fn cursor_of(&self, id: StreamId) -> Option<Cursor> {
+        self.hub.is_drained(id).then(|| self.cursor.clone())
     }
 
     pub(crate) fn progress_received(&mut self) {

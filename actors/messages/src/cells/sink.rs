@@ -210,6 +210,11 @@ impl Sink {
         self.unsent.iter().filter_map(Unsent::first_revision).min()
     }
 
+    /// Whether the reader has passed on every response.
+    pub fn is_empty(&self) -> bool {
+        self.staged.is_empty() && self.shared.responses.load(Ordering::SeqCst) == 0
+    }
+
     /// Whether something is staged.
     pub fn is_dirty(&self) -> bool {
         !self.staged.is_empty()

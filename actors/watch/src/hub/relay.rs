@@ -60,6 +60,13 @@ impl Hub {
         }
     }
 
+    /// Whether all watchers of the stream follow live events, and its reader has taken all responses.
+    pub fn is_drained(&self, id: StreamId) -> bool {
+        let stream = self.stream(id).map(|it| &self.streams[it]);
+        self.pending.is_empty()
+            && stream.is_some_and(|it| it.is_synced() && it.lost.is_empty() && it.sink.is_empty())
+    }
+
     /// Whether a watcher of the stream waits for a page of history.
     pub fn needs_history(&self, id: StreamId) -> bool {
         self.stream(id)
