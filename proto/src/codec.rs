@@ -95,10 +95,14 @@ impl<U: Message + Default> Decoder for CountingDecoder<U> {
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
         count_received(bytes::Buf::remaining(buffer));
+        let too_many = || Err(Status::invalid_argument(EtcdError::TooManyOps.to_string()));
         if self.1 && txn_parts::are_too_many(bytes::Buf::chunk(buffer)) {
-            return Err(Status::invalid_argument(EtcdError::TooManyOps.to_string()));
+            return too_many();
         }
-        self.0.decode(buffer)
+        match self.0.decode(buffer) {
+            Err(error) if self.1 && txn_parts::is_too_deep(error.message()) => too_many(),
+            decoded => decoded,
+        }
     }
 
     fn buffer_settings(&self) -> BufferSettings {

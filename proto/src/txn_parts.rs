@@ -24,6 +24,12 @@ pub(crate) fn are_too_many(txn: &[u8]) -> bool {
     txn.len() / 2 > max() && count(txn, 0) > max()
 }
 
+/// Whether this error of a decoder says that a transaction nests too deep. Neither prost nor serde_json has a type for
+/// that, and counting the levels first would cost every transaction.
+pub fn is_too_deep(error: &str) -> bool {
+    error.contains("recursion limit")
+}
+
 fn count(txn: &[u8], depth: usize) -> usize {
     let of_part = |(number, part)| match number {
         2 | 3 if depth < DEPTH_MAX => {

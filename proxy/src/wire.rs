@@ -53,8 +53,10 @@ pub fn decode<M: Message + Default>(message: &Bytes) -> Result<M, Status> {
 
 /// Decodes a message that has no prefix.
 pub(crate) fn unmarshal<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
-    M::decode(bytes)
-        .map_err(|error| Status::internal(format!("grpc: error unmarshalling message: {error}")))
+    M::decode(bytes).map_err(|error| match error.to_string() {
+        why if rusd_proto::txn_parts::is_too_deep(&why) => status(EtcdError::TooManyOps),
+        why => Status::internal(format!("grpc: error unmarshalling message: {why}")),
+    })
 }
 
 /// Cuts chunks into messages. A message that lies within one chunk is not copied.

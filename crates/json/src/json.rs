@@ -7,7 +7,7 @@ use prost::{DecodeError, Message};
 use prost_reflect::{
     DeserializeOptions, DynamicMessage, Kind, MessageDescriptor, SerializeOptions,
 };
-use rusd_proto::EtcdError;
+use rusd_proto::{EtcdError, txn_parts::is_too_deep};
 use serde::ser::{Error as _, Serialize, Serializer};
 use std::collections::BTreeMap;
 
@@ -30,6 +30,13 @@ pub fn read(of: MessageDescriptor, text: &[u8]) -> Result<Bytes, EtcdError> {
             Err(invalid(format_args!(
                 "invalid value at line {line} column {column}"
             )))
+        }
+        Err(error)
+            if of.name() == "TxnRequest"
+                && error.is_syntax()
+                && is_too_deep(&error.to_string()) =>
+        {
+            Err(EtcdError::TooManyOps)
         }
         Err(error) => Err(invalid(error)),
     }

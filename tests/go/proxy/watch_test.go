@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -76,6 +77,50 @@ func TestWatchersOfDistinctKeysShareOneStream(t *testing.T) {
 		proxy.conn.Close()
 		member.awaitSeries("/metrics", "etcd_debugging_mvcc_watch_stream_total", 0)
 	})
+}
+
+func TestProgressFollowsTheEventsOfBusyAndIdleWatches_W16(t *testing.T) {
+	beforeEach(t, func(t *testing.T, bin string) {
+		member := startMember(t, bin)
+		s := start(t, "grpc-proxy", member.Addr).watch()
+		const keys = 20
+		for i := range keys {
+			equal(t, s.create(&pb.WatchCreateRequest{Key: fmt.Append(nil, "/k/", i)}), "")
+		}
+		seen := member.put("other", "")
+		for i := range 3 * keys {
+			written := member.put(fmt.Sprint("/k/", i*i%keys), "")
+			// An answer to an earlier request may come first. None may pass an event, or follow a later one.
+			for progress := int64(0); progress < written; {
+				h.Check(t, s.Send(progressRequest))
+				response := s.next()
+				for ; response.WatchId != -1; response = s.next() {
+					seen++
+					equal(t, response.Events[0].Kv.ModRevision, seen)
+				}
+				progress = response.Header.Revision
+				equal(t, progress, seen)
+			}
+		}
+	})
+}
+
+func TestADeeplyNestedTransactionIsTheClientsError_KVT08(t *testing.T) {
+	t.Parallel()
+	txn, text := &pb.TxnRequest{}, "{}"
+	for range 100 {
+		txn = &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestTxn{RequestTxn: txn}}}}
+		text = `{"success":[{"request_txn":` + text + `}]}`
+	}
+	const refusal = "etcdserver: too many operations in txn request"
+	member := startMember(t, h.SubjectBin())
+	for _, c := range []client{member, start(t, "grpc-proxy", member.Addr), start(t, "grpc-proxy", member.Addr, "--namespace=n/")} {
+		equal(t, fmt.Sprint(errorOf(c.kv().Txn(c.ctx, txn))), "rpc error: code = InvalidArgument desc = "+refusal)
+	}
+	response := h.Need(http.Post(member.ClientURL+"/v3/kv/txn", "application/json", strings.NewReader(text)))(t)
+	defer response.Body.Close()
+	contains(t, string(h.Need(io.ReadAll(response.Body))(t)), refusal)
+	equal(t, response.StatusCode, http.StatusBadRequest)
 }
 
 func TestAStartAtTheCompactedRevisionHasNoPreviousRecord(t *testing.T) {

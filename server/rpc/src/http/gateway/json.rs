@@ -42,8 +42,10 @@ mod tests {
     fn nesting_does_not_exhaust_the_stack() {
         let of = method(Rpc::Txn).unwrap().input();
         let known = r#"{"success":[{"request_txn":"#.repeat(10_000);
-        let error = read(of.clone(), known.as_bytes()).unwrap_err();
-        assert!(error.to_string().contains("recursion limit"), "{error}");
+        assert_eq!(
+            read(of.clone(), known.as_bytes()),
+            Err(EtcdError::TooManyOps)
+        );
         assert!(read(of, r#"{"other":"#.repeat(100_000).as_bytes()).is_err());
     }
 }
