@@ -13,6 +13,7 @@
 #                                                               the leader's host is lost; needs root and nftables
 #   scripts/bench-cluster.sh compare                            faults under which clients fare worse than with etcd
 #   scripts/bench-cluster.sh membership -keys 1000000           rusd only: the aims of --auto-membership
+#   scripts/bench-cluster.sh growth                             rusd only: the CPU of each call at ten times the usual size
 #   scripts/bench-cluster.sh -only 'sizes|joins|away' -keys 1000000
 #                                                               memory, disk, and members that are new or were away
 #
@@ -35,5 +36,5 @@ if [[ ${1:-} == faults ]] && unshare --map-root-user --mount true; then
 fi
 # The mounts of -volume end with their namespace, also after a kill.
 [[ " $*" != *" -volume"* ]] || exec go run -exec 'unshare --mount' ./bench "$@"
-[[ ! ${1:-} =~ ^(membership|faults|zones|mix)$ ]] || exec go run ./bench "$@"
+[[ ! ${1:-} =~ ^(membership|faults|zones|mix|growth)$ ]] || exec go run ./bench "$@"
 exec go run ./bench cluster "$@"

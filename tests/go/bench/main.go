@@ -16,6 +16,7 @@
 //	bench compaction compacts a large store in which little has changed
 //	bench large-host counts the idle threads of a member with many CPUs, and the cores that its loads can use
 //	bench scale     measures what large data costs, and how that grows with its size
+//	bench growth    times the remaining calls and commands at a usual size and at ten times that
 //	bench pods      writes and compacts pods of 15 kB
 //	bench cost      counts instructions and allocations per request, against a budget
 //	bench train     runs the load for profile-guided optimization
@@ -39,7 +40,7 @@ import (
 func main() {
 	interceptSyncs()
 	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|isolation|cluster|zones|mix|faults|compare-faults|membership|backup|rollback|compaction|large-host|scale|pods|cost|usage|proxy|train|load [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|isolation|cluster|zones|mix|faults|compare-faults|membership|backup|rollback|compaction|large-host|scale|growth|pods|cost|usage|proxy|train|load [flags]")
 		os.Exit(2)
 	}
 	var err error
@@ -76,6 +77,8 @@ func main() {
 		err = rollbacks(os.Args[2:])
 	case "scale":
 		err = scale(os.Args[2:])
+	case "growth":
+		err = growthRatios(os.Args[2:])
 	case "pods":
 		err = pods(os.Args[2:])
 	case "cost":
