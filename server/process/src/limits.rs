@@ -31,12 +31,20 @@ fn soft_limit(resource: Resource) -> Option<u64> {
 
 /// How many files this process has open; None if unknown.
 pub fn open_files() -> Option<u64> {
-    let directory = match cfg!(target_os = "linux") {
-        true => "/proc/self/fd",
-        false => "/dev/fd",
-    };
-    let files = std::fs::read_dir(directory).ok()?;
-    Some(files.count() as u64)
+    match cfg!(target_os = "linux") {
+        true => reported_or_listed("/proc/self/fd"),
+        false => listed("/dev/fd"),
+    }
+}
+
+/// From 6.2, Linux reports the number of descriptors as the size of their directory. Before, that size is 0.
+fn reported_or_listed(directory: &str) -> Option<u64> {
+    let size = std::fs::metadata(directory).ok().map(|it| it.len());
+    size.filter(|it| *it > 0).or_else(|| listed(directory))
+}
+
+fn listed(directory: &str) -> Option<u64> {
+    Some(std::fs::read_dir(directory).ok()?.count() as u64)
 }
 
 /// The size of a page of memory, in bytes.
@@ -131,5 +139,26 @@ pub fn lock_memory() -> std::io::Result<()> {
     match failed {
         true => Err(std::io::Error::last_os_error()),
         false => Ok(()),
+    }
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn p_13_open_files_are_listed_only_if_the_kernel_reports_no_number() {
+        // A regular file has a size, and cannot be listed.
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(10_000).unwrap();
+        assert_eq!(
+            reported_or_listed(file.path().to_str().unwrap()),
+            Some(10_000)
+        );
+        // This directory has the same entries as that of the descriptors, and the size 0.
+        assert!(reported_or_listed("/proc/self/fdinfo").unwrap() > 1);
+        assert!(open_files().unwrap() > 0);
     }
 }

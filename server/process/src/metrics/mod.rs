@@ -10,8 +10,6 @@ pub use following::hide_traffic;
 
 use following::Following;
 use prometheus::IntGauge;
-use prometheus::core::{Collector, Desc};
-use prometheus::proto::MetricFamily;
 use rusd_messages::MemberId;
 use rusd_messages::metrics::{float_gauge, gauge, gauges};
 use rusd_settings::version::{RUSD_VERSION, git_sha};
@@ -52,8 +50,7 @@ fn register_collectors() -> prometheus::Result<()> {
     prometheus::register(Box::new(Usage::new()?))?;
     prometheus::register(Box::new(memory::Memory::new()?))?;
     prometheus::register(Box::new(refusals::Refusals::new()?))?;
-    prometheus::register(Box::new(Following::new()?))?;
-    prometheus::register(Box::new(OpenFiles::new()?))
+    prometheus::register(Box::new(Following::new()?))
 }
 
 /// Registers what is configured, and who this member is. The second call in a process changes nothing.
@@ -122,33 +119,4 @@ pub fn show_quota(quota_bytes: Option<u64>) {
 /// A gauge of 1 that says something by its labels.
 fn labelled(name: &str, help: &str, labels: &[&str], values: &[&str]) {
     gauges(name, help, labels).with_label_values(values).set(1);
-}
-
-/// Open files and their limit, counted when asked.
-struct OpenFiles {
-    used: IntGauge,
-    limit: IntGauge,
-}
-
-impl OpenFiles {
-    fn new() -> prometheus::Result<Self> {
-        Ok(Self {
-            used: IntGauge::new("os_fd_used", "Files this process has open.")?,
-            limit: IntGauge::new("os_fd_limit", "Files this process may have open.")?,
-        })
-    }
-}
-
-impl Collector for OpenFiles {
-    fn desc(&self) -> Vec<&Desc> {
-        [self.used.desc(), self.limit.desc()].concat()
-    }
-
-    fn collect(&self) -> Vec<MetricFamily> {
-        let used = crate::open_files().and_then(|files| i64::try_from(files).ok());
-        self.used.set(used.unwrap_or(0));
-        let limit = crate::open_files_limit().and_then(|limit| i64::try_from(limit).ok());
-        self.limit.set(limit.unwrap_or(i64::MAX));
-        [self.used.collect(), self.limit.collect()].concat()
-    }
 }

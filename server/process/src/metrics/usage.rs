@@ -14,7 +14,7 @@ pub(super) struct Usage {
     cpu_seconds: Counter,
     /// One scrape at a time adds what is new.
     scrape: Mutex<()>,
-    gauges: [Gauge; 6],
+    gauges: [Gauge; 8],
     /// Seconds since the epoch.
     booted: Option<u64>,
 }
@@ -39,6 +39,8 @@ impl Usage {
                 Gauge::new("process_threads", "Threads of the operating system.")?,
                 Gauge::new("process_open_fds", "Open files.")?,
                 Gauge::new("process_max_fds", "Files that may be open.")?,
+                Gauge::new("os_fd_used", "Files this process has open.")?,
+                Gauge::new("os_fd_limit", "Files this process may have open.")?,
             ],
             booted: booted.and_then(|seconds| seconds.trim().parse().ok()),
         })
@@ -63,13 +65,17 @@ impl Collector for Usage {
         }
         let start = stat.as_ref().zip(self.booted);
         let stat = stat.as_ref();
+        let files = crate::open_files().map(|files| files as f64);
+        let files_max = crate::open_files_limit().map(|limit| limit as f64);
         let values = [
             stat.map(|s| (s.rss * crate::page_bytes()) as f64),
             stat.map(|s| s.vsize as f64),
             start.map(|(s, booted)| booted as f64 + s.starttime as f64 / ticks),
             stat.map(|s| s.num_threads as f64),
-            crate::open_files().map(|files| files as f64),
-            crate::open_files_limit().map(|limit| limit as f64),
+            files,
+            files_max,
+            files.or(Some(0.0)),
+            files_max.or(Some(i64::MAX as f64)),
         ];
         for (gauge, value) in self.gauges.iter().zip(values) {
             if let Some(value) = value {
