@@ -12,6 +12,8 @@ use std::ops::RangeInclusive;
 
 /// Values in a document, counting each time that an anchor is referred to: no configuration has as many.
 const NODES_MAX: usize = 10_000;
+/// Text that anchors and aliases copy. It is twice the size of the largest file.
+const COPIED_BYTES_MAX: usize = 2 << 20;
 /// Tables and lists within each other.
 const DEPTH_MAX: usize = 32;
 
@@ -41,6 +43,7 @@ pub(super) fn read(text: &str) -> Result<Document, String> {
         events: Parser::new_from_str(text),
         anchors: HashMap::new(),
         nodes: 0,
+        copied_bytes: 0,
         line: 1,
         oddities: Vec::new(),
     };
@@ -83,6 +86,7 @@ struct Reader<'a> {
     events: Parser<'a, saphyr_parser::StrInput<'a>>,
     anchors: HashMap<usize, Yaml>,
     nodes: usize,
+    copied_bytes: usize,
     /// The line of the last event or syntax error.
     line: usize,
     oddities: Vec<String>,
@@ -151,11 +155,13 @@ impl<'a> Reader<'a> {
             Event::Alias(anchor) => {
                 let value = self.anchors.get(&anchor).cloned().unwrap_or(Yaml::Null);
                 self.count(nodes(&value))?;
+                self.count_copy(&value)?;
                 (value, 0)
             }
             event => return Err(format!("a value is missing: {event:?}")),
         };
         if anchor > 0 {
+            self.count_copy(&value)?;
             self.anchors.insert(anchor, value.clone());
         }
         Ok(value)
@@ -165,6 +171,16 @@ impl<'a> Reader<'a> {
         self.nodes += nodes;
         if self.nodes > NODES_MAX {
             return Err(format!("it has more than {NODES_MAX} values"));
+        }
+        Ok(())
+    }
+
+    fn count_copy(&mut self, value: &Yaml) -> Result<(), String> {
+        self.copied_bytes += text_bytes(value);
+        if self.copied_bytes > COPIED_BYTES_MAX {
+            return Err(format!(
+                "its anchors and aliases stand for more than {COPIED_BYTES_MAX} bytes: use fewer of them"
+            ));
         }
         Ok(())
     }
@@ -233,6 +249,18 @@ fn nodes(value: &Yaml) -> usize {
         Yaml::List(items) => 1 + items.iter().map(nodes).sum::<usize>(),
         Yaml::Table(keys) => 1 + keys.iter().map(|(_, value)| nodes(value)).sum::<usize>(),
         _ => 1,
+    }
+}
+
+fn text_bytes(value: &Yaml) -> usize {
+    match value {
+        Yaml::Text(text) => text.len(),
+        Yaml::List(items) => items.iter().map(text_bytes).sum(),
+        Yaml::Table(keys) => keys
+            .iter()
+            .map(|(key, value)| key.len() + text_bytes(value))
+            .sum(),
+        _ => 0,
     }
 }
 
@@ -427,6 +455,27 @@ mod tests {
         }
         assert!(read(&bomb).is_err());
         assert!(read(&"[".repeat(5000)).is_err());
+    }
+
+    #[test]
+    fn f04_the_text_that_anchors_and_aliases_copy_is_bounded() {
+        let long = "x".repeat(COPIED_BYTES_MAX / 20);
+        let is_refused =
+            |text: String| read(&text).is_err_and(|it| it.contains("more than 2097152 bytes"));
+        for value in [
+            long.clone(),
+            format!("[{long}]"),
+            format!("{{? {long} : 1}}"),
+        ] {
+            let aliased = |count| format!("a: &a {value}\nb: [{}]\n", "*a,".repeat(count));
+            assert!(read(&aliased(19)).is_ok());
+            assert!(is_refused(aliased(20)));
+        }
+        assert!(is_refused(format!(
+            "a: {}{long}{}",
+            "&a [".repeat(21),
+            "]".repeat(21)
+        )));
     }
 
     #[test]
