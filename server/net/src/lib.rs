@@ -15,6 +15,7 @@ mod names;
 mod peer;
 pub mod reload;
 mod reregister;
+mod resolv_conf;
 pub mod tls;
 
 pub use connect::connect;

@@ -3,6 +3,7 @@
 //! The system's own resolver is not asked: it knows addresses alone.
 
 use super::MEMBERS_MAX;
+use crate::resolv_conf;
 use domain::base::iana::{Rcode, Rtype};
 use domain::base::{Message, Name};
 use domain::rdata::Srv;
@@ -11,8 +12,6 @@ use domain::resolv::stub::conf::{ResolvConf, ResolvOptions};
 use rusd_settings::{EtcdUrl, Scheme};
 use thiserror::Error;
 use tracing::warn;
-
-const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// Where a service is, by one SRV record.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,23 +58,41 @@ pub async fn lookup(name: &str) -> Result<Vec<Target>, DnsError> {
 
 /// As `lookup`, with priorities and weights.
 pub async fn lookup_records(name: &str) -> Result<Vec<Record>, DnsError> {
-    let failed = |reason: String| DnsError {
+    let conf = resolv_conf::read().await;
+    let found = search(candidates(name, &conf.options), |it| query(it, &conf)).await;
+    found.map_err(|reason| DnsError {
         name: name.to_owned(),
         reason,
-    };
-    let mut conf = ResolvConf::new();
-    if let Err(error) = conf.parse_file(RESOLV_CONF) {
-        warn!(%error, "cannot read all of {RESOLV_CONF}");
-    }
-    conf.finalize();
-    for name in candidates(name, &conf.options) {
-        // When nobody can say whether it exists, the next one must not be taken for it.
-        let targets = query(&name, &conf).await.map_err(failed)?;
-        if !targets.is_empty() {
-            return Ok(targets);
+    })
+}
+
+/// The records of the first name that has any. As in Go, a name is skipped if its query fails.
+async fn search<F>(names: Vec<String>, query: impl Fn(String) -> F) -> Result<Vec<Record>, String>
+where
+    F: Future<Output = Result<Vec<Record>, String>>,
+{
+    let mut failure = None;
+    for name in names {
+        match query(name.clone()).await {
+            Ok(records) if records.is_empty() => {}
+            Ok(mut records) => {
+                // The root is no host (RFC 2782).
+                records.retain(|it| !it.target.host.is_empty());
+                return match records.is_empty() {
+                    true => Err("the target \".\" says that the service is not offered".to_owned()),
+                    false => Ok(records),
+                };
+            }
+            Err(error) => {
+                warn!(
+                    name,
+                    error, "cannot query a name of the DNS search list; skipping it"
+                );
+                failure.get_or_insert(error);
+            }
         }
     }
-    Err(failed("no such host".to_owned()))
+    Err(failure.unwrap_or_else(|| "no such host".to_owned()))
 }
 
 /// The full names that a name may stand for, in the order in which they are tried.
@@ -95,8 +112,8 @@ fn candidates(name: &str, options: &ResolvOptions) -> Vec<String> {
 }
 
 /// Asks one server after the other until one knows, or knows that there is nothing.
-async fn query(name: &str, conf: &ResolvConf) -> Result<Vec<Record>, String> {
-    let name = Name::vec_from_str(name).map_err(|error| error.to_string())?;
+async fn query(name: String, conf: &ResolvConf) -> Result<Vec<Record>, String> {
+    let name = Name::vec_from_str(&name).map_err(|error| error.to_string())?;
     let mut reason = String::new();
     for _ in 0..conf.options.attempts.max(1) {
         for server in &conf.servers {
@@ -149,15 +166,38 @@ fn read_records(answer: &[u8]) -> Result<Vec<Record>, String> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use domain::base::MessageBuilder;
+
+    /// Each name describes its response: a failure, or the targets of its records.
+    async fn found(names: &[&str]) -> String {
+        let query = async |name: String| {
+            let mut response = MessageBuilder::new_vec().answer();
+            for target in name.split_whitespace() {
+                let record = Srv::new(0, 0, 1, Name::vec_from_str(target).unwrap());
+                response.push((Name::root_ref(), 1, record)).unwrap();
+            }
+            match name.as_str() {
+                "SERVFAIL" => Err(name),
+                _ => read_records(response.as_slice()),
+            }
+        };
+        let names = names.iter().map(ToString::to_string).collect();
+        let hosts = |found| Vec::from_iter(targets(found).into_iter().map(|it| it.host)).join(" ");
+        search(names, query).await.map_or_else(|error| error, hosts)
+    }
+
+    #[tokio::test]
+    async fn o_03_a_failing_search_domain_and_the_root_target_are_skipped() {
+        assert_eq!(found(&["SERVFAIL", "", "a b", "c"]).await, "a b");
+        assert_eq!(found(&["", "SERVFAIL", ""]).await, "SERVFAIL");
+        assert_eq!(found(&["", ""]).await, "no such host");
+        assert_eq!(found(&[". a"]).await, "a");
+        assert!(found(&[".", "a"]).await.ends_with("is not offered"));
+    }
 
     #[test]
     fn o_03_short_names_are_looked_for_where_the_system_looks() {
-        let names = |name: &str, conf: &str| {
-            let mut parsed = ResolvConf::new();
-            parsed.parse(&mut conf.as_bytes()).unwrap();
-            parsed.finalize();
-            candidates(name, &parsed.options)
-        };
+        let names = |name: &str, conf: &str| candidates(name, &resolv_conf::parse(conf).options);
         assert_eq!(names("_s._tcp.a", ""), ["_s._tcp.a"]);
         assert_eq!(
             names("_s._tcp.a", "search b c.d"),

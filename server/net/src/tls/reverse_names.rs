@@ -1,5 +1,6 @@
 //! All names of an IP address. In Kubernetes a pod has one for each service that selects it.
 
+use crate::resolv_conf;
 use domain::resolv::StubResolver;
 use domain::resolv::stub::conf::ResolvConf;
 use std::net::IpAddr;
@@ -8,7 +9,6 @@ use tokio::task::spawn_blocking;
 use tracing::debug;
 
 const HOSTS: &str = "/etc/hosts";
-const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// The names in the hosts file or, if it has none, those in the DNS. Go looks in the same order.
 pub(super) async fn all(address: IpAddr) -> io::Result<Vec<String>> {
@@ -17,8 +17,7 @@ pub(super) async fn all(address: IpAddr) -> io::Result<Vec<String>> {
     if !listed.is_empty() {
         return Ok(listed);
     }
-    let conf = spawn_blocking(move || resolver_conf(&read(RESOLV_CONF))).await?;
-    Ok(in_dns(conf, address).await)
+    Ok(in_dns(resolv_conf::read().await, address).await)
 }
 
 fn in_hosts(hosts: &str, address: IpAddr) -> Vec<String> {
@@ -38,18 +37,6 @@ fn in_hosts(hosts: &str, address: IpAddr) -> Vec<String> {
         }
     }
     names
-}
-
-/// Line by line, because the parser stops at a line that it does not know, and the system's resolver skips it.
-fn resolver_conf(text: &str) -> ResolvConf {
-    let mut conf = ResolvConf::new();
-    for line in text.lines() {
-        if let Err(error) = conf.parse(&mut line.as_bytes()) {
-            debug!(%error, line, "skipping a line of {RESOLV_CONF}");
-        }
-    }
-    conf.finalize();
-    conf
 }
 
 async fn in_dns(conf: ResolvConf, address: IpAddr) -> Vec<String> {
@@ -83,7 +70,7 @@ mod tests {
     async fn t_05_every_ptr_record_counts() {
         let names = ["192-0-2-1.clients.test", "etcd-0.peers.test"];
         let server = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        let mut conf = resolver_conf("lookup file bind\nnameserver 127.0.0.1\n");
+        let mut conf = resolv_conf::parse("lookup file bind\nnameserver 127.0.0.1\n");
         conf.servers[0].addr = server.local_addr().unwrap();
         let answer = async {
             let mut bytes = [0; 512];
