@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 pub struct Held {
     pub(crate) path: PathBuf,
     identity: (u64, u64),
-    /// The owner of a file keeps that open itself.
-    dir: Option<File>,
+    /// None for a file that its owner keeps open for writing.
+    open: Option<File>,
 }
 
 fn identity(metadata: &Metadata) -> (u64, u64) {
@@ -18,13 +18,19 @@ fn identity(metadata: &Metadata) -> (u64, u64) {
 }
 
 impl Held {
-    /// Holds a directory, or a file that the caller keeps open. An error names the path.
+    /// Holds a directory, or a file that the caller keeps open for writing. An error names the path.
     pub fn at(path: &Path) -> io::Result<Self> {
+        Self::new(path, false)
+    }
+
+    pub(crate) fn new(path: &Path, is_read_only: bool) -> io::Result<Self> {
         let held = fs::metadata(path).and_then(|found| {
             Ok(Self {
                 path: path.to_owned(),
                 identity: identity(&found),
-                dir: found.is_dir().then(|| File::open(path)).transpose()?,
+                open: (is_read_only || found.is_dir())
+                    .then(|| File::open(path))
+                    .transpose()?,
             })
         });
         held.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
@@ -32,8 +38,8 @@ impl Held {
 
     /// Whether it is a directory that has no name any more. One that was moved, or is beneath a mount, has one.
     pub fn is_deleted(&self) -> bool {
-        let found = self.dir.as_ref().and_then(|it| it.metadata().ok());
-        found.is_some_and(|it| it.nlink() == 0)
+        let found = self.open.as_ref().and_then(|it| it.metadata().ok());
+        found.is_some_and(|it| it.is_dir() && it.nlink() == 0)
     }
 
     /// Whether the path still names it. An error is no evidence of either.
@@ -44,10 +50,30 @@ impl Held {
             }
             found => identity(&found?),
         };
-        match &self.dir {
-            // overlayfs can renumber a directory when it copies it up.
-            Some(dir) if found != self.identity => Ok(found == identity(&dir.metadata()?)),
+        match &self.open {
+            // overlayfs can renumber what it copies up, as for a chown. An open for writing has copied it up already.
+            Some(open) if found != self.identity => Ok(found == identity(&open.metadata()?)),
             _ => Ok(found == self.identity),
         }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_renumbered_file_is_in_place_and_a_replaced_one_is_not() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("segment");
+        File::create(&path).unwrap();
+        let mut held = Held::new(&path, true).unwrap();
+        // The number that it had before a copy-up.
+        held.identity = (0, 0);
+        assert!(held.is_in_place().unwrap());
+        fs::remove_file(&path).unwrap();
+        File::create(&path).unwrap();
+        assert!(!held.is_in_place().unwrap());
     }
 }

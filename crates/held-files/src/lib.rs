@@ -72,8 +72,8 @@ impl State {
 }
 
 impl Shared {
-    fn hold(&self, path: &Path) -> io::Result<()> {
-        let held = (Arc::new(Held::at(path)?), false);
+    fn hold(&self, path: &Path, is_read_only: bool) -> io::Result<()> {
+        let held = (Arc::new(Held::new(path, is_read_only)?), false);
         locked(&self.state).held.insert(path.to_owned(), held);
         Ok(())
     }
@@ -106,7 +106,10 @@ impl Watch {
             polled: Condvar::new(),
             wake: Box::new(wake),
         });
-        shared.dirs.iter().try_for_each(|it| shared.hold(it))?;
+        shared
+            .dirs
+            .iter()
+            .try_for_each(|it| shared.hold(it, false))?;
         locked(&WATCHES).push(shared.clone());
         Ok(Self(shared))
     }
@@ -137,9 +140,14 @@ impl Drop for Watch {
     }
 }
 
-/// Watches a directory, or a file that the caller keeps open.
+/// Watches a directory, or a file that the caller keeps open for writing.
 pub fn hold(path: &Path) -> io::Result<()> {
-    watch_of(path).map_or(Ok(()), |it| it.hold(path))
+    watch_of(path).map_or(Ok(()), |it| it.hold(path, false))
+}
+
+/// Watches a file that the caller may have opened only for reading. That takes a descriptor.
+pub fn hold_read_only(path: &Path) -> io::Result<()> {
+    watch_of(path).map_or(Ok(()), |it| it.hold(path, true))
 }
 
 /// Stops watching a path and all below it. Call it before the path is deleted.

@@ -214,7 +214,7 @@ impl DataDir {
                 .to_str()
                 .is_some_and(super::naming::is_segment)
             {
-                rusd_held_files::hold(&entry.path())?;
+                rusd_held_files::hold_read_only(&entry.path())?;
             }
         }
         Ok(())
