@@ -90,7 +90,7 @@ fn required<'a, T: Clone + Send + Sync + 'static>(
 pub fn run(args: &ArgMatches) -> Result<String> {
     match args.subcommand() {
         Some(("prepare", args)) => block_on(prepare::run(args)),
-        Some(("roll-out", args)) => block_on(until_terminated(roll_out(args))),
+        Some(("roll-out", args)) => block_on(roll_out(args)),
         Some(("wait", args)) => block_on(until_terminated(wait(args))),
         Some(("idle", args)) => maintenance::idle(args).map(|()| String::new()),
         Some(("as-root", args)) => as_root::run(args),
@@ -103,7 +103,7 @@ pub fn run(args: &ArgMatches) -> Result<String> {
 }
 
 /// The first process of a container ignores SIGTERM by default. A deleted hook would then run beside its successor.
-async fn until_terminated(hook: impl Future<Output = Result<String>>) -> Result<String> {
+async fn until_terminated<T>(hook: impl Future<Output = Result<T>>) -> Result<T> {
     let mut terminated = signal(SignalKind::terminate())
         .map_err(|error| format!("cannot handle SIGTERM: {error}"))?;
     tokio::select! {
@@ -130,9 +130,20 @@ async fn wait(args: &ArgMatches) -> Result<String> {
 
 async fn roll_out(args: &ArgMatches) -> Result<String> {
     let api = api_until_deadline(*required(args, "timeout")?)?;
-    let result = update(&api, args).await;
-    jobs::record(&api, required::<String>(args, "job")?, &result).await;
-    result
+    let (name, hash): (&String, &String) = (required(args, "NAME")?, required(args, "template")?);
+    let finished = until_terminated(async {
+        let result = update(&api, args).await;
+        if result.is_err() {
+            pause::halt(&api, name, hash).await;
+        }
+        jobs::record(&api, required::<String>(args, "job")?, &result).await;
+        Ok(result)
+    })
+    .await;
+    if finished.is_err() {
+        pause::halt(&api, name, hash).await;
+    }
+    finished?
 }
 
 async fn update(api: &Kubernetes, args: &ArgMatches) -> Result<String> {

@@ -118,6 +118,18 @@ pub(super) fn pausing_partition(pods: &[Pod]) -> Option<usize> {
     last.map(|it| it + 1)
 }
 
+/// The partition after a failed rollout. It also spares the outdated members that are down, because they may return.
+/// After maintenance it spares only those that are up, because the old template may idle or force a new cluster.
+pub(super) fn halting_partition(pods: &[Pod]) -> Option<usize> {
+    match pods
+        .iter()
+        .any(|it| it.state == State::Idle || it.is_forced)
+    {
+        true => pausing_partition(pods),
+        false => ordinals(pods, is_due).pop().map(|it| it + 1),
+    }
+}
+
 /// The next step of a rollout. Unless it `is_guarded`, Kubernetes replaces the members that are up.
 pub(super) fn next(pods: &[Pod], is_guarded: bool) -> Step {
     // New settings spread no further until they have worked.
@@ -264,6 +276,22 @@ mod tests {
             ("Rof Io U", Replace(vec![0, 1])),
         ] {
             assert_eq!(next(&pods(text), false), step, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_failed_rollout_reaches_no_further_pod() {
+        for (text, partition) in [
+            ("Ro Ro S", Some(2)),
+            ("Ro Uo S", Some(2)),
+            ("So So G", Some(2)),
+            ("S Ro Ro", Some(3)),
+            ("Ro Go R", Some(1)),
+            ("R R S", None),
+            ("Rof Io S", None),
+            ("Ro Io S", Some(1)),
+        ] {
+            assert_eq!(halting_partition(&pods(text)), partition, "{text}");
         }
     }
 

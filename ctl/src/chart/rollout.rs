@@ -3,7 +3,7 @@
 use super::kubernetes::{Kubernetes, Removal, number, string};
 use super::members::{Members, TEMPLATE, annotation, in_maintenance, is_forced};
 use super::plan::{self, Pod, State, Step};
-use super::{POLL_INTERVAL, REPLICAS_MAX, pod_names};
+use super::{POLL_INTERVAL, REPLICAS_MAX, pause, pod_names};
 use crate::cli::Settings;
 use crate::{Result, resize};
 use serde_json::Value;
@@ -53,6 +53,7 @@ struct Progress {
     since: Instant,
     last_resize: Option<Instant>,
     is_resized: bool,
+    has_resumed: bool,
 }
 
 impl Progress {
@@ -212,6 +213,7 @@ impl Rollout<'_> {
             since: Instant::now(),
             last_resize: None,
             is_resized: false,
+            has_resumed: false,
         };
         while progress.replacements < REPLACEMENTS_MAX {
             let began = Instant::now();
@@ -224,6 +226,10 @@ impl Rollout<'_> {
                 progress.since += began.elapsed();
             }
             if let Some(mut seen) = seen {
+                // Only once, because a later pause is an operator's.
+                if !std::mem::replace(&mut progress.has_resumed, true) {
+                    pause::resume(self.api, name, &seen.set).await;
+                }
                 progress.review(&mut seen);
                 awaited = match seen.step() {
                     Step::Done => return self.finish(&seen, progress.is_resized).await,

@@ -58,7 +58,7 @@ Helm replays the stored hooks in a rollback.
 
 {{- $account = print $name "-rollout" }}
 {{- $rules = list
-  (dict "apiGroups" (list "apps") "resources" (list "statefulsets") "resourceNames" (list $name) "verbs" (list "get"))
+  (dict "apiGroups" (list "apps") "resources" (list "statefulsets") "resourceNames" (list $name) "verbs" (list "get" (empty $guarded | ternary "patch" "") | compact))
   (dict "apiGroups" (list "") "resources" (list "pods") "resourceNames" (initial $pods) "verbs" (list "get" "delete")) }}
 {{- $args = list "chart" "roll-out" $name (eq (include "rusd.auth" .) "true" | ternary "--enable-auth" "") | compact }}
 {{- /* The timeout applies to each pod, to the resize and to authentication. */}}

@@ -44,6 +44,8 @@ func TestRevertingAnEditKeepsTheQuorum(t *testing.T) {
 	incidents.Delete(r.namespace)
 }
 
+const partition = "kubectl get statefulset rusd -o jsonpath='{.spec.updateStrategy.rollingUpdate.partition}'"
+
 // gatedChart returns a copy of the chart with the hook pod "gate", which runs between rusd-prepare and a rollback.
 func (r *release) gatedChart() string {
 	dir := r.TempDir() + "/chart"
@@ -58,13 +60,14 @@ spec: {{- include "rusd.rusdctl" (dict "top" . "args" (list "version")) | ninden
 // The slow pod of an upgrade becomes ready after the rollback's check, and before its template.
 func TestRollbackPausesAnUnfinishedRollout(t *testing.T) {
 	withEachHelm(t, "unfinished", func(r *release) {
-		const partition = "kubectl get statefulset rusd -o jsonpath='{.spec.updateStrategy.rollingUpdate.partition}'"
 		r.run("helm install rusd " + r.gatedChart())
 		members, others := r.check(3), r.addresses(0, 1)
 		slow, gate := core(r.namespace, "pods", "rusd-2"), core(r.namespace, "pods", "gate")
 		unschedulable.Store(slow, true)
 		unschedulable.Store(gate, true)
-		upgrade := r.deploy("--no-hooks --set autoCompaction.retention=1h") + "; kubectl delete job -l rusd/update=rusd"
+		// Without its role, the Job cannot pause, as if it were killed.
+		upgrade := r.deploy("--no-hooks --set autoCompaction.retention=1h") +
+			"; kubectl delete rolebinding rusd-rollout; kubectl delete job -l rusd/update=rusd --cascade=foreground"
 		r.run(upgrade)
 
 		done := make(chan error, 1)
@@ -133,6 +136,9 @@ func keepsTheQuorum(r *release, values, hook, refusal string) {
 	before = r.addresses(0, 1)
 	r.refuses(r.deploy(badFlag+",hooks.timeoutSeconds=8"), "rusd-rollout")
 	r.equal("the running pods", r.addresses(0, 1), before)
+	if hook == "rusd-prepare" {
+		r.equal("the partition after a failure", r.run(partition), "2")
+	}
 	r.run(r.deploy("--set hooks.timeoutSeconds=240,extraArgs={--log-level=info}"))
 	r.isReady(3)
 	incidents.Delete(r.namespace)
@@ -172,6 +178,7 @@ func TestInterruptedUpgrade(t *testing.T) {
 	h.Check(t, api("POST", core(r.namespace, "pods", hook)+"/eviction", eviction, nil))
 	unschedulable.Delete(last)
 	h.Check(t, r.awaitJob("rusd-rollout"))
+	r.hasLogged(hook, "Paused the rolling update")
 	r.hasLogged(hook, "SIGTERM has stopped the hook")
 	r.check(3)
 	r.run("helm rollback rusd 3")
