@@ -3,13 +3,16 @@ package operations
 import (
 	"context"
 	"fmt"
+	"io"
 	"net"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
 
 	otlp "go.opentelemetry.io/proto/otlp/collector/trace/v1"
 	"google.golang.org/grpc"
+	_ "google.golang.org/grpc/encoding/gzip"
 	"google.golang.org/grpc/metadata"
 
 	h "rusd/tests/harness"
@@ -19,9 +22,11 @@ import (
 type collector struct {
 	otlp.UnimplementedTraceServiceServer
 	spans chan string
+	// partial is its response to each request.
+	partial *otlp.ExportTracePartialSuccess
 }
 
-func (c *collector) Export(_ context.Context, request *otlp.ExportTraceServiceRequest) (*otlp.ExportTraceServiceResponse, error) {
+func (c *collector) Export(ctx context.Context, request *otlp.ExportTraceServiceRequest) (*otlp.ExportTraceServiceResponse, error) {
 	for _, resource := range request.ResourceSpans {
 		for _, s := range resource.ScopeSpans[0].Spans {
 			text := fmt.Sprintf("%s %v trace=%x parent=%x id-bytes=%d timed=%v", s.Name, s.Kind, s.TraceId, s.ParentSpanId,
@@ -29,10 +34,10 @@ func (c *collector) Export(_ context.Context, request *otlp.ExportTraceServiceRe
 			for _, a := range append(s.Attributes, resource.Resource.Attributes...) {
 				text += fmt.Sprintf(" %s=%s", a.Key, a.Value.GetStringValue())
 			}
-			c.spans <- text
+			c.spans <- text + fmt.Sprint(" tenant=", metadata.ValueFromIncomingContext(ctx, "tenant"))
 		}
 	}
-	return &otlp.ExportTraceServiceResponse{}, nil
+	return &otlp.ExportTraceServiceResponse{PartialSuccess: c.partial}, nil
 }
 
 // traced starts a member and its collector; next waits for a span.
@@ -63,7 +68,7 @@ func TestACallJoinsTheTraceOfItsClient_O19(t *testing.T) {
 		h.Need(m.client.Put(ctx, flags, "secret"))(t)
 	}
 	contains(t, next(), "etcdserverpb.KV/Put SPAN_KIND_SERVER trace="+trace+" parent="+parent+" id-bytes=8 timed=true",
-		`etcd.request=key:"01" value_size:6 service.name=etcd service.instance.id=one`)
+		`etcd.request=key:"01" value_size:6 service.instance.id=one service.name=etcd`)
 }
 
 func TestTracesBeginByTheRateAndNeedNoCollector_O19(t *testing.T) {
@@ -74,4 +79,28 @@ func TestTracesBeginByTheRateAndNeedNoCollector_O19(t *testing.T) {
 	h.Check(t, m.put("k", "v"))
 	await(t, "cannot send spans", func() string { return read(m.LogPath()) })
 	h.Check(t, m.put("k", "v"))
+}
+
+func TestACollectorOnASocketRejectsSpans_O19(t *testing.T) {
+	t.Parallel()
+	c := &collector{spans: make(chan string, 1000), partial: &otlp.ExportTracePartialSuccess{RejectedSpans: 1, ErrorMessage: "over quota"}}
+	socket := t.TempDir() + "/s"
+	server := grpc.NewServer()
+	otlp.RegisterTraceServiceServer(server, c)
+	go server.Serve(h.Need(net.Listen("unix", socket))(t))
+	t.Cleanup(server.Stop)
+	s := h.Need(h.Start(h.Options{
+		Bin:   h.SubjectBin(),
+		Under: []string{"env", "OTEL_EXPORTER_OTLP_HEADERS=tenant=a%2Cb", "OTEL_EXPORTER_OTLP_COMPRESSION=gzip", "OTEL_RESOURCE_ATTRIBUTES=zone=z"},
+		Flags: []string{"--enable-distributed-tracing", "--distributed-tracing-sampling-rate=1000000", "--distributed-tracing-address=unix://" + socket},
+	}))(t)
+	t.Cleanup(s.Close)
+	await(t, "over quota", func() string { return read(s.LogPath()) })
+	contains(t, <-c.spans, " zone=z tenant=[a,b]")
+	response := h.Need(http.Get(s.ClientURL + "/metrics"))(t)
+	defer response.Body.Close()
+	_, dropped, _ := strings.Cut(string(h.Need(io.ReadAll(response.Body))(t)), "\nrusd_trace_spans_dropped_total ")
+	if dropped == "" || dropped[0] == '0' {
+		t.Error("no span is counted as dropped")
+	}
 }

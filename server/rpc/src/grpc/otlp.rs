@@ -4,6 +4,7 @@
 //! OpenTelemetry's whole SDK along. `tests/go/operations` reads them with the protocol's own definitions.
 
 mod retry;
+mod variables;
 
 use futures_util::TryFutureExt;
 use http::uri::{PathAndQuery, Uri};
@@ -11,20 +12,23 @@ use hyper_util::rt::TokioIo;
 use prost::{Message, Oneof};
 use rusd_api::observe::traces::{self, DROPPED};
 use rusd_messages::Seldom;
+use rusd_net::tls::Stream;
 use rusd_proto::Code;
-use rusd_settings::Traces;
+use rusd_settings::{Collector, Traces};
 use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tokio::net::TcpStream;
+use tokio::net::UnixStream;
 use tonic::client::Grpc;
+use tonic::codec::CompressionEncoding;
+use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 use tracing::warn;
+use variables::Variables;
 
 const EXPORT: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
-const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The port of an address that names none.
-const HTTP_PORT: u16 = 80;
+/// What is logged of a collector's reason.
+const REASON_CHARS_MAX: usize = 256;
 const BATCH_SPANS_MAX: usize = 512;
 /// How long a span waits for others to be sent with.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
@@ -32,16 +36,19 @@ const KIND_SERVER: i32 = 2;
 const STATUS_ERROR: i32 = 2;
 
 /// Switches tracing on. The collector need not be there yet. Must be called inside a tokio runtime.
-pub fn start(config: &Traces) -> Result<(), tonic::transport::Error> {
-    let endpoint = Endpoint::from_shared(format!("http://{}", config.address))?;
-    let endpoint = endpoint
-        .connect_timeout(EXPORT_TIMEOUT)
-        .timeout(EXPORT_TIMEOUT);
-    let collector = Grpc::new(endpoint.connect_with_connector_lazy(tower::service_fn(connect)));
-    let mut attributes = vec![text("service.name", &config.service_name)];
+pub fn start(config: &Traces) -> Result<(), &'static str> {
+    let mut variables = Variables::read(|name| std::env::var(name).ok());
+    let collector = client(Collector::parse(&config.address)?, &variables);
+    let metadata = MetadataMap::from_headers(variables.headers);
+    let attributes = &mut variables.attributes;
+    attributes.insert("service.name".to_owned(), config.service_name.clone());
     if !config.instance_id.is_empty() {
-        attributes.push(text("service.instance.id", &config.instance_id));
+        attributes.insert("service.instance.id".to_owned(), config.instance_id.clone());
     }
+    let attributes = attributes
+        .iter()
+        .map(|(key, value)| text(key, value))
+        .collect();
     let (resource, address) = (Resource { attributes }, config.address.clone());
     let ended = traces::init(config.samples_per_million);
     tokio::spawn(async move {
@@ -57,48 +64,97 @@ pub fn start(config: &Traces) -> Result<(), tonic::transport::Error> {
                 .collect();
             let count = spans.len() as u64;
             let attempt = || {
-                let exported = export(collector.clone(), resource.clone(), spans.clone());
+                let exported = export(
+                    collector.clone(),
+                    metadata.clone(),
+                    resource.clone(),
+                    spans.clone(),
+                );
                 exported.inspect_err(|error| {
                     if let Some(times) = seldom.due("attempt", 1) {
                         warn!(address, times, %error, "cannot send spans to the collector");
                     }
                 })
             };
-            if let Err(error) = retry::with_retries(attempt).await {
-                DROPPED.inc_by(count);
-                if let Some(spans) = seldom.due("dropped", count) {
-                    warn!(address, spans, %error, "dropped spans that the collector did not accept");
+            let (dropped, error) = match retry::with_retries(attempt).await {
+                Ok(partial) => (
+                    count.min(partial.rejected_spans.try_into().unwrap_or(0)),
+                    partial
+                        .error_message
+                        .chars()
+                        .take(REASON_CHARS_MAX)
+                        .collect(),
+                ),
+                Err(error) => (count, error.to_string()),
+            };
+            DROPPED.inc_by(dropped);
+            if dropped > 0 {
+                if let Some(spans) = seldom.due("dropped", dropped) {
+                    warn!(
+                        address,
+                        spans, error, "dropped spans that the collector did not accept"
+                    );
                 }
+            } else if !error.is_empty() && seldom.due("warning", 1).is_some() {
+                warn!(
+                    address,
+                    warning = error,
+                    "the collector has accepted spans with a warning"
+                );
             }
         }
     });
     Ok(())
 }
 
-async fn connect(uri: Uri) -> io::Result<TokioIo<TcpStream>> {
-    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-    let stream = rusd_net::connect(host, uri.port_u16().unwrap_or(HTTP_PORT), None).await?;
-    Ok(TokioIo::new(stream))
+fn client(collector: Collector, variables: &Variables) -> Grpc<Channel> {
+    let uri = match &collector {
+        Collector::Tcp(host, port) if host.contains(':') => {
+            format!("http://[{host}]:{port}").parse().ok()
+        }
+        Collector::Tcp(host, port) => format!("http://{host}:{port}").parse().ok(),
+        Collector::Unix(_) => None,
+    };
+    let endpoint = Endpoint::from(uri.unwrap_or(Uri::from_static("http://localhost")))
+        .connect_timeout(variables.timeout)
+        .timeout(variables.timeout);
+    let connector = tower::service_fn(move |_| connect(collector.clone()));
+    let client = Grpc::new(endpoint.connect_with_connector_lazy(connector));
+    match variables.compresses {
+        true => client
+            .send_compressed(CompressionEncoding::Gzip)
+            .accept_compressed(CompressionEncoding::Gzip),
+        false => client,
+    }
+}
+
+async fn connect(collector: Collector) -> io::Result<TokioIo<Box<dyn Stream>>> {
+    Ok(TokioIo::new(match collector {
+        Collector::Tcp(host, port) => Box::new(rusd_net::connect(&host, port, None).await?),
+        Collector::Unix(path) => Box::new(UnixStream::connect(path).await?),
+    }))
 }
 
 async fn export(
     mut collector: Grpc<Channel>,
+    metadata: MetadataMap,
     resource: Resource,
     spans: Vec<Span>,
-) -> Result<(), tonic::Status> {
+) -> Result<PartialSuccess, tonic::Status> {
     let scope_spans = ScopeSpans { spans };
     let resource_spans = ResourceSpans {
         resource,
         scope_spans,
     };
-    let request = tonic::Request::new(ExportRequest { resource_spans });
-    let codec = ProstCodec::<ExportRequest, ()>::default();
+    let mut request = tonic::Request::new(ExportRequest { resource_spans });
+    *request.metadata_mut() = metadata;
+    let codec = ProstCodec::<ExportRequest, ExportResponse>::default();
     let ready = collector.ready().await;
     ready.map_err(|error| tonic::Status::unavailable(error.to_string()))?;
-    collector
+    let response = collector
         .unary(request, PathAndQuery::from_static(EXPORT), codec)
         .await?;
-    Ok(())
+    Ok(response.into_inner().partial_success)
 }
 
 impl From<traces::Span> for Span {
@@ -230,4 +286,18 @@ struct ResourceSpans {
 struct ExportRequest {
     #[prost(message, required, tag = 1)]
     resource_spans: ResourceSpans,
+}
+
+#[derive(Message)]
+struct PartialSuccess {
+    #[prost(int64, tag = 1)]
+    rejected_spans: i64,
+    #[prost(string, tag = 2)]
+    error_message: String,
+}
+
+#[derive(Message)]
+struct ExportResponse {
+    #[prost(message, required, tag = 1)]
+    partial_success: PartialSuccess,
 }

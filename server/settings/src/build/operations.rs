@@ -3,7 +3,7 @@
 use super::logging::rotation;
 use super::rule;
 use crate::error::ConfigError;
-use crate::operations::{Audit, AuditPolicy, Operations, Traces};
+use crate::operations::{Audit, AuditPolicy, Collector, Operations, Traces};
 use crate::settings::Settings;
 
 pub(super) fn operations(settings: &mut Settings) -> Result<Operations, ConfigError> {
@@ -37,7 +37,8 @@ fn audit(settings: &mut Settings) -> Result<Option<Audit>, ConfigError> {
 
 fn traces(settings: &Settings) -> Result<Option<Traces>, ConfigError> {
     const RATE: &str = "distributed-tracing-sampling-rate";
-    let address = settings.get("distributed-tracing-address")?;
+    const ADDRESS: &str = "distributed-tracing-address";
+    let address: String = settings.get(ADDRESS)?;
     let service_name = settings.get("distributed-tracing-service-name")?;
     let instance_id = settings.get("distributed-tracing-instance-id")?;
     let rate = u32::try_from(settings.get::<i64>(RATE)?);
@@ -47,6 +48,7 @@ fn traces(settings: &Settings) -> Result<Option<Traces>, ConfigError> {
     let Ok(samples_per_million @ ..=1_000_000) = rate else {
         return Err(settings.bad(RATE, "it must be between 0 and 1000000"));
     };
+    Collector::parse(&address).map_err(|reason| settings.bad(ADDRESS, reason))?;
     Ok(Some(Traces {
         address,
         service_name,

@@ -12,14 +12,15 @@ const BACKOFF_MIN: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// Repeats an attempt until it succeeds, fails with an error that is not retryable, or runs out of time.
-pub(super) async fn with_retries<F>(mut attempt: impl FnMut() -> F) -> Result<(), Status>
+pub(super) async fn with_retries<T, F>(mut attempt: impl FnMut() -> F) -> Result<T, Status>
 where
-    F: Future<Output = Result<(), Status>>,
+    F: Future<Output = Result<T, Status>>,
 {
     let (started, mut backoff) = (Instant::now(), BACKOFF_MIN);
     loop {
-        let Err(status) = attempt().await else {
-            return Ok(());
+        let status = match attempt().await {
+            Err(status) => status,
+            accepted => return accepted,
         };
         let throttle = throttle(&status);
         // The jitter keeps members from retrying in step.
