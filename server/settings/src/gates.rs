@@ -1,7 +1,7 @@
 //! Feature gates: etcd's switches for features that are not settled.
 //!
 //! `--feature-gates=A=true,B=false` switches single gates, `AllAlpha` and `AllBeta` a whole stage; a gate named by
-//! itself wins over its stage. Every gate of etcd 3.6 and 3.7 is known here, an unknown one is an error, and one that
+//! itself wins over its stage. Every gate of etcd 3.6 to 3.8 is known here, an unknown one is an error, and one that
 //! has nothing to switch here gets a warning.
 
 use std::collections::BTreeMap;
@@ -14,6 +14,8 @@ use super::literal::parse_bool;
 const AUTO_DEFRAG: &str = "AutoDefrag";
 /// The gate of lease times across a handover. It is not a [`Gate`] either.
 const LEASE_HANDOVER: &str = "LeaseHandover";
+/// The gate of etcd 3.8 for a defragmentation that serves meanwhile, as each one does here. It is no [`Gate`].
+const NON_BLOCKING_DEFRAG: &str = "NonBlockingDefrag";
 
 choice! {
     /// One feature gate, under etcd's name.
@@ -89,6 +91,7 @@ pub struct FeatureGates {
     all_beta: Option<bool>,
     auto_defrag: Option<bool>,
     lease_handover: Option<bool>,
+    non_blocking_defrag: Option<bool>,
 }
 
 impl FeatureGates {
@@ -111,6 +114,7 @@ impl FeatureGates {
                 "AllBeta" => gates.all_beta = Some(enabled),
                 AUTO_DEFRAG => gates.auto_defrag = Some(enabled),
                 LEASE_HANDOVER => gates.lease_handover = Some(enabled),
+                NON_BLOCKING_DEFRAG => gates.non_blocking_defrag = Some(enabled),
                 _ => {
                     let gate = Gate::of_word(name)
                         .ok_or_else(|| format!("unknown feature gate {name:?}"))?;
@@ -153,9 +157,16 @@ impl FeatureGates {
         self.lease_handover.unwrap_or(true)
     }
 
-    /// The gates that were named one by one.
-    pub(super) fn named(&self) -> impl Iterator<Item = (Gate, bool)> + '_ {
-        self.named.iter().map(|(gate, enabled)| (*gate, *enabled))
+    /// The gates that were named and change nothing here, each with the reason.
+    pub(super) fn without_effect(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
+        let named = self.named.keys();
+        let blocks = self.non_blocking_defrag == Some(false);
+        named
+            .filter_map(|gate| Some((gate.as_str(), gate.without_effect()?)))
+            .chain(blocks.then_some((
+                NON_BLOCKING_DEFRAG,
+                "a defragmentation never blocks requests",
+            )))
     }
 
     /// Every gate of etcd with its stage and state, the two group switches included, as the metric
@@ -185,6 +196,7 @@ impl fmt::Display for FeatureGates {
             ("AllBeta", self.all_beta),
             (AUTO_DEFRAG, self.auto_defrag),
             (LEASE_HANDOVER, self.lease_handover),
+            (NON_BLOCKING_DEFRAG, self.non_blocking_defrag),
         ];
         let groups = groups
             .into_iter()
@@ -267,6 +279,18 @@ mod tests {
         let named = FeatureGates::parse("AutoDefrag=false").unwrap();
         assert!(!named.auto_defrag());
         assert_eq!(named.to_string(), "AutoDefrag=false");
+    }
+
+    #[test]
+    fn f06_only_a_blocking_defragmentation_has_no_effect() {
+        for (text, warnings) in [
+            ("NonBlockingDefrag=true", 0),
+            ("NonBlockingDefrag=false", 1),
+        ] {
+            let gates = FeatureGates::parse(text).unwrap();
+            assert_eq!(gates.to_string(), text);
+            assert_eq!(gates.without_effect().count(), warnings);
+        }
     }
 
     proptest! {

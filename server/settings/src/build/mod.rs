@@ -86,17 +86,10 @@ fn gates(settings: &mut Settings) -> Result<FeatureGates, ConfigError> {
             });
         }
     }
-    let without_effect: Vec<Warning> = gates
-        .named()
-        .filter_map(|(gate, _)| {
-            let reason = gate.without_effect()?;
-            Some(Warning::new(format!(
-                "the feature gate {} has no effect: {reason}",
-                gate.as_str()
-            )))
-        })
-        .collect();
-    settings.warnings.extend(without_effect);
+    for (gate, reason) in gates.without_effect() {
+        let text = format!("the feature gate {gate} has no effect: {reason}");
+        settings.warnings.push(Warning::new(text));
+    }
     if gates.enabled(Gate::LeaseCheckpointPersist) && !gates.enabled(Gate::LeaseCheckpoint) {
         return Err(rule(
             "the feature gate LeaseCheckpointPersist needs LeaseCheckpoint: enable both in --feature-gates",

@@ -266,3 +266,24 @@ fn tree(dir: &Path) -> Vec<std::path::PathBuf> {
     found.sort();
     found
 }
+
+#[test]
+fn a_newer_storage_version_is_refused_before_anything_changes() {
+    let etcd = Etcd::with(&history("3.7.0", 5));
+    let db = places(&etcd.layout).snap.join("db");
+    let (mut content, record) = (fs::read(&db).unwrap(), b"storageVersion3.7.0");
+    let at = content.windows(record.len()).position(|it| it == record);
+    content[at.unwrap()..][..record.len()].copy_from_slice(b"storageVersion3.8.0");
+    fs::write(&db, content).unwrap();
+    let files = || {
+        let read = |path: std::path::PathBuf| (fs::read(etcd.dir.path().join(&path)).ok(), path);
+        Vec::from_iter(tree(etcd.dir.path()).into_iter().map(read))
+    };
+    let before = files();
+    let error = etcd.adopt(&[]).err().unwrap().to_string();
+    assert!(
+        error.contains("\"3.8.0\", and rusd adopts 3.5 to 3.7"),
+        "{error}"
+    );
+    assert!(files() == before);
+}
