@@ -29,6 +29,17 @@ fn a_restarted_member_logs_its_streams_and_a_foreign_one_the_cluster_id_mismatch
     cluster.kill(0);
     let lost = "lost TCP streaming connection with remote peer";
     assert_eq!(line(cluster.server(1), lost)["remote-peer-id"], own);
+    // Without a quorum, a read stalls and the other member gives up its leader.
+    let read = "POST /v3/kv/range HTTP/1.0\r\ncontent-length: 14\r\n\r\n{\"key\":\"YQ==\"}";
+    let address = cluster.server(1).client_url.replace("http://", "");
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.write_all(read.as_bytes()).unwrap();
+    let stalled = "waiting for ReadIndex response took too long, retrying";
+    assert_eq!(line(cluster.server(1), stalled)["level"], "warn");
+    cluster.server(1).logged(" lost leader ");
+    cluster
+        .server(1)
+        .logged(" is starting a new election at term ");
     cluster.launch(0);
     let restarted = cluster.server(0);
     let start = line(restarted, "restarting local member");
@@ -50,6 +61,11 @@ fn a_restarted_member_logs_its_streams_and_a_foreign_one_the_cluster_id_mismatch
     let ignored = line(foreign, ignored);
     assert_eq!(ignored["error"], "cluster ID mismatch");
     assert_eq!(ignored["remote-peer-cluster-id"], cluster_id);
+    let error = line(
+        foreign,
+        "request sent was ignored due to cluster ID mismatch",
+    );
+    assert_eq!(error["level"], "error");
     assert!(!foreign.log.iter().any(|line| line.contains(ESTABLISHED)));
     let rejected = line(cluster.server(1), "request cluster ID mismatch");
     assert_eq!(rejected["local-member-cluster-id"], cluster_id);

@@ -8,6 +8,7 @@ use crate::support;
 
 use etcd_client::{Client, Compare, CompareOp, Error, Txn, TxnOp};
 use std::fs;
+use std::path::Path;
 use std::time::{Duration, Instant};
 use support::{Options, Server};
 
@@ -17,13 +18,10 @@ enum Next {
     Stop,
 }
 
-/// Runs a member whose disk begins to fail in `call` after a first write, and checks how it ends.
-async fn fails_in(call: &str, next: Next) {
-    let directory = tempfile::tempdir().unwrap();
-    let data_dir = directory.path().join("data");
-    let trigger = directory.path().join("now");
-    let library = support::preloaded("failing_disk.c", directory.path());
-    let options = Options {
+/// Options with which `call` fails once `trigger` exists.
+fn failing(call: &str, trigger: &Path) -> Options {
+    let library = support::preloaded("failing_disk.c", trigger.parent().unwrap());
+    Options {
         env: [
             ("LD_PRELOAD", library.to_str().unwrap()),
             ("RUSD_TEST_FAILING_CALL", call),
@@ -32,7 +30,15 @@ async fn fails_in(call: &str, next: Next) {
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .to_vec(),
         ..Options::default()
-    };
+    }
+}
+
+/// Runs a member whose disk begins to fail in `call` after a first write, and checks how it ends.
+async fn fails_in(call: &str, next: Next) {
+    let directory = tempfile::tempdir().unwrap();
+    let data_dir = directory.path().join("data");
+    let trigger = directory.path().join("now");
+    let options = failing(call, &trigger);
     let mut server = Server::start(&data_dir, &options);
     let mut client = server.client().await;
     client.put("kept", "v", None).await.unwrap();
@@ -85,6 +91,20 @@ async fn a_failed_write_of_the_log_is_one_line_and_exit_code_1() {
 #[tokio::test]
 async fn a_failed_sync_while_the_log_is_closed_is_one_line_and_exit_code_1() {
     fails_in("fdatasync", Next::Stop).await;
+}
+
+#[tokio::test]
+async fn a_slow_sync_is_logged_as_in_etcd() {
+    let directory = tempfile::tempdir().unwrap();
+    let trigger = directory.path().join("now");
+    let mut server = Server::start(&directory.path().join("data"), &failing("slow", &trigger));
+    fs::write(&trigger, "").unwrap();
+    server.client().await.put("k", "v", None).await.unwrap();
+    let line = server.logged(r#""msg":"slow fdatasync""#);
+    assert!(
+        line.contains(r#""level":"warn""#) && line.contains(r#""expected-duration":"1s""#),
+        "{line}"
+    );
 }
 
 /// How each kind of write ends that is begun now.

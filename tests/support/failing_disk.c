@@ -1,6 +1,6 @@
 // Preloaded into a server, for the segments of its log. Once the file that RUSD_TEST_FAILS_WHEN names exists, the call that
 // RUSD_TEST_FAILING_CALL names fails with an I/O error. While somebody has a lock on the file that RUSD_TEST_STALLED_BY
-// names, every write and sync waits.
+// names, every write and sync waits. With the call "slow", each sync takes 1.1 s instead of failing.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -40,6 +40,9 @@ static void stall(int fd) {
 
 int fdatasync(int fd) {
     stall(fd);
+    if (fails("slow", fd)) {
+        usleep(1100000);
+    }
     if (fails("fdatasync", fd)) {
         errno = EIO;
         return -1;

@@ -7,7 +7,7 @@ use http::{HeaderMap, StatusCode};
 use rusd_messages::{MemberId, Published};
 use rusd_proto::etcdserverpb::Member;
 use std::fmt::Display;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 /// Writes a line that names the local member.
 macro_rules! member_line {
@@ -72,11 +72,17 @@ pub(super) fn reader_rejected(
             "remote-peer-cluster-id" = peer_cluster, error,
             "request sent was ignored by remote peer due to cluster ID mismatch"
         );
+        // etcd logs the errors for a rejected POST, which follows each rejected stream there.
+        error!(
+            "remote-peer-id" = %peer, "remote-peer-cluster-id" = peer_cluster,
+            "local-member-cluster-id" = %own.cluster, "request sent was ignored due to cluster ID mismatch"
+        );
     } else if is(handshake::INCOMPATIBLE) {
         member_line!(
             warn, own, "remote-peer-id" = %peer, error,
             "request sent was ignored by remote peer due to server version incompatibility"
         );
+        error!("remote-peer-id" = %peer, "request sent was ignored by peer");
     }
 }
 

@@ -7,8 +7,10 @@ use crate::log::writer::{WriterThread, failed};
 use crate::{metrics, wire};
 use actix::{ActorContext, Context};
 use raft::eraftpb::{Message, MessageType};
+use rusd_messages::Seldom;
 use rusd_messages::peers::SendSnapshot;
 use rusd_messages::{Fatal, Index, MemberId, Term, fatal};
+use std::sync::LazyLock;
 
 impl Raft {
     /// Performs one effect; true if it was a write that is done already.
@@ -86,6 +88,17 @@ impl Raft {
         let messages = messages.into_iter().map(wire::sent).collect();
         for member in self.links.outbox.post(messages) {
             self.core.unreachable(member);
+            // Without a stream, the member may only be unknown to the outbox.
+            if self.links.outbox.has_stream(member)
+                && let Some(times) = DROPS.due("full", 1)
+            {
+                tracing::warn!(
+                    "remote-peer-id" = %member, times,
+                    "dropped internal Raft message since sending buffer is full"
+                );
+            }
         }
     }
 }
+
+static DROPS: LazyLock<Seldom> = LazyLock::new(Seldom::default);

@@ -329,13 +329,8 @@ impl Core {
             let leader = now.leader.unwrap_or_default();
             tracing::info!(term = now.term.0, role = ?now.role, %leader, "Raft state changed");
         }
-        if let Some(leader) = now.leader.filter(|_| now.leader != self.standing.leader) {
-            // Scripts wait for these lines of etcd's.
-            let (own, term) = (self.config.member, now.term.0);
-            if leader == own {
-                tracing::info!("{own} became leader at term {term}");
-            }
-            tracing::info!("raft.node: {own} elected leader {leader} at term {term}");
+        for line in super::log_lines::election(self.config.member, self.standing, now) {
+            tracing::info!("{line}");
         }
         self.standing = now;
     }

@@ -45,6 +45,7 @@ mod drive;
 mod forwarded;
 mod handover;
 mod kept_log;
+mod log_lines;
 mod log_sizes;
 mod lost;
 mod participation;
@@ -160,6 +161,7 @@ pub struct Core {
     standing: Standing,
     leader_changes: u64,
     late_heartbeats: u64,
+    warnings: log_lines::Warnings,
     /// The term in which this member has applied an entry of its own as leader.
     led_term: Option<Term>,
     announced: Option<RoleChanged>,
@@ -244,6 +246,7 @@ impl Core {
             standing,
             leader_changes: 0,
             late_heartbeats: 0,
+            warnings: Default::default(),
             led_term: None,
             announced: None,
             transfer: None,

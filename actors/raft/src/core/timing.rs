@@ -14,7 +14,11 @@ impl Core {
         self.now_ms = self.now_ms.max(now_ms);
         self.gate.advance(self.now_ms);
         self.status.set_ticked(Some(now_ms));
-        let before_ms = self.now_ms.saturating_sub(self.config.request_timeout_ms());
+        let timeout_ms = self.config.request_timeout_ms();
+        if let Some(since_ms) = self.reads.oldest_ms() {
+            self.warnings.read_waits(since_ms, self.now_ms, timeout_ms);
+        }
+        let before_ms = self.now_ms.saturating_sub(timeout_ms);
         if before_ms > 0 {
             let (status, election_ms) = (&self.status, self.config.election_ms);
             let has_leader = self.standing.leader.is_some();
@@ -41,10 +45,13 @@ impl Core {
         if self.now_ms < self.next_tick_ms + heartbeat_ms {
             self.next_tick_ms += heartbeat_ms;
         } else {
+            let exceeded_ms = self.now_ms - self.next_tick_ms - heartbeat_ms;
             // Missed ticks are not made up for: after a pause of the process they would only cause elections.
             self.next_tick_ms = self.now_ms + heartbeat_ms;
             if self.gate.leads() && !self.is_sole_voter() {
                 self.late_heartbeats += 1;
+                self.warnings
+                    .heartbeat_is_late(heartbeat_ms, exceeded_ms, self.now_ms);
             }
         }
         self.fail_doubtful_proposals();

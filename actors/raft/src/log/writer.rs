@@ -15,7 +15,10 @@ use rusd_messages::{MemberStatus, Port, Writer, fatal};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// A longer sync is logged, as in etcd.
+const SLOW_SYNC: Duration = Duration::from_secs(1);
 
 /// The number that raft-rs gave to a ready; 0 before the first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -228,12 +231,19 @@ impl LogWriter {
         metrics::WAL_WRITE_BYTES.add(i64::try_from(bytes).unwrap_or(i64::MAX));
         metrics::WAL_WRITE_SECONDS.observe(started.elapsed().as_secs_f64());
         if !synced.is_zero() {
-            metrics::WAL_FSYNC_SECONDS.observe(synced.as_secs_f64());
-            if let Some(status) = self.member.0.get() {
-                Writer::of(&status.log).add_sync(synced, bytes);
-            }
+            self.report_sync(synced, bytes);
         }
         Ok(())
+    }
+
+    fn report_sync(&self, took: Duration, bytes: usize) {
+        metrics::WAL_FSYNC_SECONDS.observe(took.as_secs_f64());
+        if let Some(status) = self.member.0.get() {
+            Writer::of(&status.log).add_sync(took, bytes);
+        }
+        if took > SLOW_SYNC {
+            tracing::warn!(?took, "expected-duration" = ?SLOW_SYNC, "slow fdatasync");
+        }
     }
 
     /// What a start says of a log whose member has lost data.
