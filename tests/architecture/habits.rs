@@ -63,6 +63,7 @@ const TIMERS: &[(&str, usize, &str)] = &[
     ("server/net/src/listen/memory/pool.rs", 1, "one message waits for spare memory"),
     ("server/net/src/listen/mod.rs", 1, "pauses after a failed accept"),
     ("server/net/src/listen/window/mod.rs", 1, "timeouts of one connection"),
+    ("server/net/src/listen/window/resets.rs", 1, "paces the reads of one connection"),
     ("server/net/src/connect.rs", 1, "staggers the addresses of one dial"),
     ("server/net/src/names.rs", 2, "retries a DNS lookup"),
     ("src/node/backup/mod.rs", 1, "a proof waits until the archive has the member's state"),

@@ -78,6 +78,8 @@ pub(super) struct Ledger {
     accounts: BTreeMap<u32, Account>,
     /// The stream whose frame waits for an update of `h2`.
     paused: Option<u32>,
+    /// The RST_STREAM frames that were sent since the last read.
+    pub(super) resets: u32,
 }
 
 impl Ledger {
@@ -215,6 +217,7 @@ impl Ledger {
             && let Some(frame) = self.outgoing.next(&mut bytes)
         {
             if frame.kind == RST_STREAM {
+                self.resets = self.resets.saturating_add(1);
                 self.forget(frame.stream);
             }
         }

@@ -13,11 +13,15 @@
 //! The message then takes two round trips. `h2` still enforces its own window and buffers no more than before; the
 //! rest of the message waits in the socket. Only the first message of a stream is treated in this way, because a
 //! streaming handler may stop reading later ones.
+//!
+//! It also pauses a connection that has too many `resets`.
 
 mod ledger;
+mod resets;
 
 use bytes::{Buf, Bytes};
 use ledger::{Ledger, UPDATE_BYTES};
+use resets::Resets;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
@@ -38,6 +42,7 @@ pub struct WindowIo<I> {
     /// The rest of an edited update.
     unwritten: Bytes,
     pause: Option<Pause>,
+    resets: Resets,
 }
 
 #[derive(Debug)]
@@ -55,10 +60,11 @@ impl<I> WindowIo<I> {
             unread: Bytes::new(),
             unwritten: Bytes::new(),
             pause: None,
+            resets: Resets::default(),
         }
     }
 
-    /// Ready when no frame waits.
+    /// Ready when the connection may be read.
     fn poll_pause(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if self.ledger.is_paused() {
             let pause = self.pause.get_or_insert_with(|| Pause {
@@ -70,7 +76,10 @@ impl<I> WindowIo<I> {
             self.ledger.give_up();
             self.pause = None;
         }
-        Poll::Ready(())
+        if self.ledger.resets > 0 {
+            self.resets.count(std::mem::take(&mut self.ledger.resets));
+        }
+        self.resets.poll_pause(context)
     }
 
     fn resume(&mut self) {

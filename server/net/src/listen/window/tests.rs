@@ -165,3 +165,23 @@ async fn a_handler_that_stops_reading_costs_its_stream_and_not_the_connection() 
     let error = call.response.await.unwrap_err();
     assert_eq!(error.reason(), Some(Reason::FLOW_CONTROL_ERROR));
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_a_flood_of_resets_slows_a_connection() {
+    let mut pair = pair(MIB).await;
+    let started = Instant::now();
+    let mut refuse = async |count: u32| {
+        for _ in 0..count {
+            let mut call = pair.call().await;
+            call.respond.send_reset(Reason::REFUSED_STREAM);
+            call.response.await.unwrap_err();
+        }
+        started.elapsed()
+    };
+    assert_eq!(refuse(resets::BURST).await, Duration::ZERO);
+    let took = refuse(1000).await;
+    assert!(
+        (resets::INTERVAL * 990..resets::INTERVAL * 1010).contains(&took),
+        "{took:?}"
+    );
+}
