@@ -3,6 +3,7 @@
 use crate::Result;
 use crate::cli::Settings;
 use crate::client::Stream;
+use rusd_command_line::FileKind;
 use rusd_x509::{Authorities, Certificate, ServerVerifier};
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::CryptoProvider;
@@ -72,14 +73,16 @@ pub enum Purpose {
 }
 
 fn read_certificates(flag: &str, path: &str) -> Result<Vec<CertificateDer<'static>>> {
-    let pem = std::fs::read(path).map_err(|error| error.to_string());
+    let pem = FileKind::Tls.read(path).map_err(|error| error.to_string());
     pem.and_then(|pem| rusd_x509::certificates(&pem))
         .map_err(|error| format!("{flag}: cannot read {path}: {error}"))
 }
 
 fn read_identity(provider: &CryptoProvider, cert: &str, key: &str) -> Result<Arc<CertifiedKey>> {
     let chain = read_certificates("--cert", cert)?;
-    let der = PrivateKeyDer::from_pem_file(key)
+    let pem = FileKind::Tls.read(key).map_err(|error| error.to_string());
+    let der = pem
+        .and_then(|pem| PrivateKeyDer::from_pem_slice(&pem).map_err(|error| error.to_string()))
         .map_err(|error| format!("--key: cannot read a PEM private key from {key}: {error}"))?;
     let signer = provider.key_provider.load_private_key(der);
     let signer = signer.map_err(|error| format!("--key: cannot use {key}: {error}"))?;

@@ -3,6 +3,7 @@
 use actix_rt::ArbiterHandle;
 use rusd_api::auth::{Credentials, Tokens};
 use rusd_auth::{AuthActor, AuthConfig, Jwt, Links, Ports, SigningKeys, TokenKind, Work};
+use rusd_command_line::FileKind;
 use rusd_messages::{Mailbox, MemoryBudget, Port, Proposer};
 use rusd_mvcc::Publications;
 use rusd_net::reload::Reloading;
@@ -103,7 +104,9 @@ pub(crate) fn signing_keys(options: JwtOptions) -> Result<SigningKeys, String> {
 
 fn read(path: &Option<PathBuf>) -> Result<Option<Vec<u8>>, String> {
     let read = |path: &PathBuf| {
-        std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
+        FileKind::Key
+            .read(path)
+            .map_err(|error| format!("cannot read {}: {error}", path.display()))
     };
     path.as_ref().map(read).transpose()
 }

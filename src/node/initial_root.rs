@@ -5,20 +5,19 @@ use arc_swap::ArcSwapOption;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use rusd_api::Context;
 use rusd_auth::initial_root::{Facts, RootPassword, Step, is_initial_hash, next_step};
+use rusd_command_line::FileKind;
 use rusd_disk::DataDir;
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::request::ROOT;
 use rusd_settings::{AuthToken, Config};
 use rusd_storage::{KeyRange, ReadAt};
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
 
 const FLAG: &str = "--initial-root-password-file";
-const FILE_BYTES_MAX: u64 = 4096;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const WAITS: &str = "the member serves no client until it has enabled authentication";
 
@@ -32,14 +31,10 @@ pub(crate) struct InitialRoot {
 }
 
 fn read(path: &Path) -> Result<RootPassword, String> {
-    let mut content = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut content))
+    let content = FileKind::Password
+        .read(path)
         .map_err(|error| error.to_string())?;
-    match content.len() as u64 > FILE_BYTES_MAX {
-        true => Err(format!("it is longer than {FILE_BYTES_MAX} bytes")),
-        false => Ok(RootPassword::parse(&content)?),
-    }
+    Ok(RootPassword::parse(&content)?)
 }
 
 fn usable_password(path: &Path, config: &Config) -> Result<RootPassword, String> {

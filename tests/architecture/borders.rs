@@ -57,6 +57,8 @@ const BORDERS: &[Border] = &[
         home: &["src/bin/rusdutl/"],
         why: "the secrets in it are overwritten: use rusd_command_line::original",
     },
+    Border { name: "std::fs::read", outside: READS_FLAGS, home: HOSTS, why: NO_LIMIT },
+    Border { name: "std::fs::read_to_string", outside: READS_FLAGS, home: &[], why: NO_LIMIT },
     Border { name: "raft_engine", outside: ALL, home: &["actors/raft/src/log/"], why: "the log hides its engine" },
     Border { name: "raft::RawNode", outside: ALL, home: GATE, why: "the gate is around raft-rs" },
     Border { name: "raft::Raft", outside: ALL, home: GATE, why: "the gate is around raft-rs" },
@@ -126,6 +128,17 @@ const HTTP: &[&str] = &[
     "src/server/dispatch.rs",
     "src/server/proxy/grpc.rs",
 ];
+/// The code that opens the files which flags name.
+const READS_FLAGS: &[&str] = &[
+    "src/",
+    "ctl/src/",
+    "server/api/",
+    "server/net/",
+    "server/settings/",
+    "crates/backup-archive/",
+];
+const HOSTS: &[&str] = &["server/net/src/tls/reverse_names.rs"];
+const NO_LIMIT: &str = "it has no size limit: use rusd_command_line::FileKind";
 const PORTS: &[&str] = &["actors/messages/src/transport/"];
 /// The disk opens the log and readies the engine for the actors.
 const WIRING: &[&str] = &["src/node.rs", "src/node/", "server/disk/src/"];

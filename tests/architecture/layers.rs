@@ -166,6 +166,7 @@ const ROOMS: &[Room] = &[
     Room {
         name: "rusd-backup-archive",
         ours: &[
+            "rusd-command-line",
             "rusd-etcd-files",
             "rusd-proto",
             "rusd-state",

@@ -405,3 +405,105 @@ async fn next_events(stream: &mut etcd_client::WatchStream) -> Vec<etcd_client::
         }
     }
 }
+
+#[test]
+fn p6_an_endless_file_is_refused() {
+    for (flag, bytes) in [
+        ("--config=/dev/zero", MIB),
+        ("--config-file=/dev/zero", MIB),
+        ("--auth-token=jwt,sign-method=RS256,priv-key=/dev/zero", MIB),
+        ("--auth-token=jwt,sign-method=RS256,pub-key=/dev/zero", MIB),
+        (
+            "--cert-file=/dev/zero --key-file=/dev/zero --listen-client-urls=https://127.0.0.1:1 \
+             --advertise-client-urls=https://127.0.0.1:1",
+            64 * MIB,
+        ),
+    ] {
+        let mut command = std::process::Command::new(support::binary());
+        let output = command
+            .env_clear()
+            .arg("check-config")
+            .args(flag.split(' '))
+            .output()
+            .unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        let is_refused =
+            !output.status.success() && error.contains(&format!("longer than {bytes} bytes"));
+        assert!(is_refused, "{flag}: {error}");
+    }
+}
+
+const DATA: u8 = 0;
+const HEADERS: u8 = 1;
+const RESET: u8 = 3;
+const SETTINGS: u8 = 4;
+const GO_AWAY: u8 = 7;
+const END_STREAM: u8 = 1;
+const END_HEADERS: u8 = 4;
+
+fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    let length = (payload.len() as u32).to_be_bytes();
+    [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+#[test]
+fn late_frames_of_refused_calls_and_empty_frames_keep_the_connection() {
+    use std::io::{Read, Write};
+    let open = |stream: u32, method: &str| {
+        let path = format!("/etcdserverpb.KV/{method}");
+        // In HPACK: POST, http, the path, and the content type.
+        let block = [
+            &[0x83, 0x86, 4, path.len() as u8],
+            path.as_bytes(),
+            b"\x5f\x10application/grpc",
+        ];
+        frame(HEADERS, END_HEADERS, stream, &block.concat())
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path(), &Options::default());
+    let mut socket =
+        std::net::TcpStream::connect(server.client_url.replace("http://", "")).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    // Sends frames, and waits for so many of a kind with these flags.
+    let mut exchange = |frames: Vec<u8>, awaited: [u8; 2], mut count: usize| {
+        socket.write_all(&frames).unwrap();
+        while count > 0 {
+            let mut head = [0; 9];
+            socket.read_exact(&mut head).unwrap();
+            let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
+            socket.read_exact(&mut payload).unwrap();
+            assert_ne!(head[3], GO_AWAY, "{}", payload.escape_ascii());
+            count -= usize::from(head[3..5] == awaited);
+        }
+    };
+    let preface = [
+        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
+        &frame(SETTINGS, 0, 0, b"")[..],
+    ];
+    exchange(preface.concat(), [SETTINGS, 0], 1);
+    let mut streams = (1..).step_by(2);
+    for _ in 0..10 {
+        let refused: Vec<u32> = streams.by_ref().take(200).collect();
+        exchange(
+            refused.iter().flat_map(|it| open(*it, "None")).collect(),
+            [RESET, 0],
+            200,
+        );
+        let late = refused.iter().flat_map(|it| frame(DATA, 0, *it, &[0; 300]));
+        let ranges = streams.by_ref().take(20).flat_map(|it| {
+            let request = frame(DATA, 0, it, &message(b"\n\x01k"));
+            [
+                open(it, "Range"),
+                request,
+                frame(DATA, 0, it, b""),
+                frame(DATA, END_STREAM, it, b""),
+            ]
+            .concat()
+        });
+        exchange(
+            late.chain(ranges).collect(),
+            [HEADERS, END_STREAM | END_HEADERS],
+            20,
+        );
+    }
+}

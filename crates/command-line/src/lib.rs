@@ -1,11 +1,14 @@
-//! Keeps the secrets in a program's arguments from other users of the host.
+//! Keeps the secrets in a program's arguments from other users of the host, and reads the files that they name.
 //!
 //! `ps` reads the arguments from the memory of the process. [`hide_secrets`] overwrites the secrets there, and so also
 //! in `std::env::args`. Programs therefore read their arguments with [`original`].
 //!
 //! A secret is the value of a flag for which `is_secret` holds, or the credentials in a URL.
 
+mod files;
 mod memory;
+
+pub use files::FileKind;
 
 use std::ffi::OsString;
 use std::ops::Range;

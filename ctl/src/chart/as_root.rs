@@ -3,6 +3,7 @@
 use super::required;
 use crate::Result;
 use clap::ArgMatches;
+use rusd_command_line::FileKind;
 use rusd_proto::request::ROOT;
 use rusd_proto::text::saved_line;
 use std::os::unix::process::CommandExt;
@@ -23,7 +24,7 @@ pub(super) fn run(args: &ArgMatches) -> Result<String> {
     );
     if let Some(path) = std::env::var_os(VARIABLE).filter(|it| !it.is_empty()) {
         let path = PathBuf::from(path);
-        let content = std::fs::read_to_string(&path).map_err(|error| {
+        let content = FileKind::Password.read_text(&path).map_err(|error| {
             format!(
                 "cannot read {VARIABLE} {path:?}: {error}: check auth.passwordKey and root's Secret"
             )

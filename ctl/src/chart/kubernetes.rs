@@ -70,7 +70,7 @@ pub(super) struct Kubernetes {
 }
 
 fn account(file: &str) -> Result<String> {
-    let text = std::fs::read_to_string(format!("{ACCOUNT}/{file}"));
+    let text = rusd_command_line::FileKind::Key.read_text(format!("{ACCOUNT}/{file}"));
     text.map(|it| it.trim().to_owned()).map_err(|error| {
         format!("cannot read {ACCOUNT}/{file}: {error}: mount the pod's service account")
     })

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use clap::{Arg, ArgAction, ArgMatches, ValueHint, value_parser};
 use rusd_backup_archive::{Access, Archive, Identities, Location, Restored, Store, Target, time};
 use std::ffi::OsString;
-use std::io::{IsTerminal, Write, stderr, stdin, stdout};
+use std::io::{BufRead, IsTerminal, Read, Write, stderr, stdin, stdout};
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -113,9 +113,10 @@ pub fn show_plan(settings: &Settings, plan: &str, asks: bool) -> Result<()> {
 }
 
 pub fn is_confirmed(question: &str) -> Result<bool> {
+    const ANSWER_BYTES_MAX: u64 = 4096;
     prompt(&format!("{question} [y/N] "))?;
     let mut answer = String::new();
-    let read = stdin().read_line(&mut answer);
+    let read = stdin().lock().take(ANSWER_BYTES_MAX).read_line(&mut answer);
     read.map_err(|error| format!("cannot read the answer: {error}"))?;
     Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
 }

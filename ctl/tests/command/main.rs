@@ -62,6 +62,20 @@ fn an_unreadable_file_is_a_usage_error() {
 }
 
 #[test]
+fn an_endless_file_is_refused() {
+    for flags in [
+        &["--cacert=/dev/zero"][..],
+        &["--cert=/dev/zero", "--key=/dev/zero"],
+    ] {
+        let (status, text) = run(&[&["doctor", "--endpoints=127.0.0.1:0"], flags].concat());
+        assert!(
+            status == 2 && text.contains("longer than 67108864 bytes"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
 fn bench_refuses_a_bad_flag_by_name() {
     for flag in [
         "--clients=0",

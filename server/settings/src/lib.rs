@@ -57,9 +57,10 @@ pub mod value;
 pub mod version;
 mod yaml;
 
+use rusd_command_line::FileKind;
 use std::collections::HashMap;
 use std::ffi::OsString;
-use std::io::{self, Read};
+use std::io;
 use std::path::Path;
 
 use cli::{GivenFlag, Request};
@@ -82,9 +83,6 @@ pub use usage::Usage;
 
 pub use build::tls::cipher_suites;
 pub use literal::parse_bool;
-
-/// The most bytes that a configuration file may have. A longer one is not a configuration file.
-pub(crate) const CONFIG_FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// What the process is to do.
 #[derive(Clone, Debug)]
@@ -185,18 +183,9 @@ pub fn consumed_file() -> Option<&'static Path> {
 
 /// Reads a file that is not longer than a configuration can be.
 fn read_file(path: &Path) -> io::Result<String> {
-    let mut text = String::new();
-    let file = std::fs::File::open(path)?;
-    if !file.metadata()?.is_file() && path != Path::new("/dev/null") {
+    let text = FileKind::Configuration.read_text(path)?;
+    if path.metadata().is_ok_and(|it| !it.is_file()) && path != Path::new("/dev/null") {
         CONSUMED_FILE.get_or_init(|| path.to_owned());
-    }
-    file.take(CONFIG_FILE_BYTES_MAX + 1)
-        .read_to_string(&mut text)?;
-    if text.len() as u64 > CONFIG_FILE_BYTES_MAX {
-        return Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            format!("it is longer than {CONFIG_FILE_BYTES_MAX} bytes"),
-        ));
     }
     Ok(text)
 }

@@ -61,6 +61,7 @@ pub(super) const ROOMS: &[Room] = &[
     Room {
         name: "rusd-net",
         ours: &[
+            "rusd-command-line",
             "rusd-doctor",
             "rusd-messages",
             "rusd-process",
@@ -132,6 +133,7 @@ pub(super) const ROOMS: &[Room] = &[
     Room {
         name: "rusd-api",
         ours: &[
+            "rusd-command-line",
             "rusd-console",
             "rusd-doctor",
             "rusd-etcd-files",

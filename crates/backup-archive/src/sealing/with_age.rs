@@ -3,12 +3,10 @@
 use crate::{ArchiveError, Kind, Result};
 use age::stream::StreamWriter;
 use age::{DecryptError, Decryptor, Encryptor, IdentityFile};
+use rusd_command_line::FileKind;
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::Path;
-
-const IDENTITY_BYTES_MAX: u64 = 1 << 20;
 
 /// The public keys that objects are encrypted to. Without any, objects are not encrypted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -117,8 +115,7 @@ impl Identities {
             let path = path.display();
             ArchiveError::settings(format!("cannot read --backup-identity {path}: {reason}"))
         };
-        let text =
-            File::open(path).and_then(|file| io::read_to_string(file.take(IDENTITY_BYTES_MAX)));
+        let text = FileKind::Key.read_text(path);
         // A pasted key may be indented, or have trailing spaces or a byte order mark.
         let file = text.and_then(|text| {
             let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);

@@ -9,12 +9,23 @@ use object_store::list::PaginatedListStore;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
+use rusd_command_line::FileKind;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// The variables that name a file which `object_store` reads itself.
+const CREDENTIAL_FILES: [&str; 6] = [
+    "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
+    "AWS_WEB_IDENTITY_TOKEN_FILE",
+    "AZURE_FEDERATED_TOKEN_FILE",
+    "GOOGLE_APPLICATION_CREDENTIALS",
+    "GOOGLE_SERVICE_ACCOUNT",
+    "GOOGLE_SERVICE_ACCOUNT_PATH",
+];
 
 /// What a client is built from.
 pub(super) struct Setup<'a> {
@@ -43,6 +54,7 @@ pub(super) fn open(
         secrets: Vec::new(),
         access,
     };
+    setup.check_credential_files()?;
     let (client, pages) = match bucket.cloud {
         Cloud::S3 => super::s3::open(&mut setup),
         #[cfg(feature = "azure")]
@@ -75,6 +87,18 @@ impl Setup<'_> {
             .iter()
             .filter(move |it| it.0.starts_with(prefix));
         own.filter_map(|(name, value)| Some((name.to_ascii_lowercase().parse().ok()?, value)))
+    }
+
+    fn check_credential_files(&self) -> Result<()> {
+        let prefix = self.bucket.cloud.variable_prefix();
+        for name in CREDENTIAL_FILES.iter().filter(|it| it.starts_with(prefix)) {
+            if let Some(path) = self.get(&[name]) {
+                let failed =
+                    |error| ArchiveError::settings(format!("cannot read {name} {path}: {error}"));
+                FileKind::Key.check_size(&path).map_err(failed)?;
+            }
+        }
+        Ok(())
     }
 
     /// Keeps a credential out of errors. The client panics on one that does not fit into a header.
@@ -166,7 +190,9 @@ fn trusted(ca_file: Option<String>) -> Result<Vec<CertificateDer<'static>>> {
     let failed = |reason: String| {
         ArchiveError::settings(format!("cannot read the CA file {path}: {reason}"))
     };
-    let pem = std::fs::read(&path).map_err(|error| failed(error.to_string()))?;
+    let pem = FileKind::Tls
+        .read(&path)
+        .map_err(|error| failed(error.to_string()))?;
     // As in the system's bundle, a malformed certificate is skipped if there are others.
     let all: Vec<_> = CertificateDer::pem_slice_iter(&pem).flatten().collect();
     match all

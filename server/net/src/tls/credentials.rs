@@ -4,6 +4,7 @@ use super::attempt::Attempt;
 use super::verifier::{Trust, Verifier};
 use super::{key_exchange, self_signed, server_name};
 use crate::reload::Reloading;
+use rusd_command_line::FileKind;
 use rusd_settings::{KeyPair, Security, TlsVersion};
 use rusd_x509::{Authorities, Certificate, Revocations, certificates};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
@@ -12,13 +13,9 @@ use rustls::pki_types::pem::PemObject;
 use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ConfigBuilder, ConfigSide, WantsVerifier, WantsVersions};
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
-/// Room for a list of a million revoked certificates.
-const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// Each file is followed by itself: a bad key must not hold back a revocation.
 #[derive(Debug, Default)]
@@ -152,16 +149,8 @@ fn follow<T: 'static>(
 }
 
 pub(super) fn read<T>(path: &Path, parse: Parse<T>) -> Result<T, String> {
-    let mut bytes = Vec::new();
-    let parsed = match File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-    {
-        Ok(length) if length as u64 > FILE_BYTES_MAX => {
-            Err(format!("it has more than {FILE_BYTES_MAX} bytes"))
-        }
-        Ok(_) => parse(&bytes),
-        Err(error) => Err(error.to_string()),
-    };
+    let bytes = FileKind::Tls.read(path).map_err(|error| error.to_string());
+    let parsed = bytes.and_then(|it| parse(&it));
     parsed.map_err(|reason| format!("{}: {reason}", path.display()))
 }
 

@@ -4,12 +4,13 @@ use super::{Observe, locked, scrape};
 use crate::Api;
 use crate::services::maintenance::Maintenance;
 use futures_util::future::{OptionFuture, join_all, join4};
+use rusd_command_line::FileKind;
 use rusd_doctor::facts::{Details, Facts};
 use rusd_doctor::observed::{Chain, Exposure, Probe, checked_expiries, metric_prefixes};
 use rusd_doctor::recent::{self, Counts};
 use rusd_settings::EtcdUrl;
 use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -68,8 +69,9 @@ pub struct CertificateFile {
 
 impl CertificateFile {
     fn read(self) -> Chain {
-        let chain = CertificateDer::pem_file_iter(&self.path);
-        let chain = chain.and_then(Iterator::collect::<Result<Vec<_>, _>>);
+        let pem = FileKind::Tls.read(&self.path).map_err(pem::Error::Io);
+        let chain =
+            pem.and_then(|it| CertificateDer::pem_slice_iter(&it).collect::<Result<Vec<_>, _>>());
         Chain {
             place: self.place,
             has_leaf: self.has_leaf,
