@@ -2,13 +2,13 @@
 
 use crate::{Result, text};
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Only its owner can read it. An error, SIGINT and SIGTERM remove it.
+/// Only its owner can read it. An error, SIGINT, SIGTERM and the end of its terminal remove it.
 pub struct PartialFile {
     path: PathBuf,
     file: NamedTempFile,
@@ -40,6 +40,11 @@ impl PartialFile {
             listen(SignalKind::interrupt())?,
             listen(SignalKind::terminate())?,
         );
+        // Under nohup, standard error is no terminal, and SIGHUP stays ignored.
+        let hangup = io::stderr()
+            .is_terminal()
+            .then(|| listen(SignalKind::hangup()));
+        let mut hangup = hangup.transpose()?;
         let file = tempfile::Builder::new()
             .prefix(".rusdctl-")
             .suffix(".part")
@@ -51,12 +56,14 @@ impl PartialFile {
         );
         runtime.spawn(async move {
             let number = tokio::select! {
+                Some(()) = async { hangup.as_mut()?.recv().await } => 1,
                 _ = interrupt.recv() => 2,
                 _ = terminate.recv() => 15,
             };
             // This fails if the file has its name already.
             if std::fs::remove_file(partial).is_ok() {
-                eprintln!("\nInterrupted: {name} was not written.");
+                let _terminal_may_be_gone =
+                    writeln!(io::stderr(), "\nInterrupted: {name} was not written.");
             }
             std::process::exit(128 + number);
         });

@@ -93,7 +93,11 @@ pub fn run(args: &ArgMatches) -> Result<()> {
     let (has_more, count) = if is_paged {
         let mut listing = Listing::start(cluster, request)?;
         printer.begin(listing.first.header);
-        while let Some(kv) = listing.next(cluster)? {
+        // An error says how many keys were printed.
+        while let Some(kv) = listing
+            .next(cluster)
+            .inspect_err(|_| drop(printer.out.flush()))?
+        {
             printer.listed_kv("kvs", &kv)?;
         }
         (listing.has_more(), listing.first.count)

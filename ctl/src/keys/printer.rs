@@ -14,7 +14,7 @@ use std::io::Write;
 
 /// The methods for one format do nothing in the other. Each JSON value is followed by a comma, until `close`.
 pub struct Printer {
-    out: Output,
+    pub out: Output,
     is_json: bool,
     is_hex: bool,
     omits_keys: bool,

@@ -236,6 +236,9 @@ impl Export {
             .map_err(unreadable)?
         {
             Some(file) if file.metadata().map_err(unreadable)?.is_file() => file,
+            Some(_) if path.is_dir() => {
+                return Err(format!("{name} is a directory: give the file of an export"));
+            }
             Some(pipe) => spool(pipe).map_err(uncopied)?,
             None => spool(io::stdin()).map_err(uncopied)?,
         };

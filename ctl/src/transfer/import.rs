@@ -58,9 +58,7 @@ impl Source {
     fn open(args: &ArgMatches) -> Result<Self> {
         let export = Export::open(args.get_one::<PathBuf>("FILE").ok_or("FILE is missing")?)?;
         let (from, to_prefix) = (&export.prefix, bytes(args, "to-prefix"));
-        if let Some(to) = to_prefix
-            .as_ref()
-            .filter(|it| !it.is_empty() && !from.is_empty())
+        if let Some(to) = to_prefix.as_ref().filter(|_| !from.is_empty())
             && to.ends_with(b"/") != from.ends_with(b"/")
             && !args.get_flag("allow-no-slash")
         {

@@ -46,6 +46,8 @@ func TestAnyKeySurvivesAnExportAndAnImport(t *testing.T) {
 		want, revision := c.state(), c.revision()
 		c.run("import all --to-prefix=/b/ --dry-run", 0, "create /b/000", "304 to create", "Skipped 1 keys that had a lease")
 		c.run("import all --to-prefix=/b", 2, "--allow-no-slash")
+		c.run("import all --to-prefix=", 2, "--allow-no-slash")
+		c.run("import .", 2, "is a directory")
 		c.run("import all", 0, "0 created, 0 overwritten, 304 equal")
 		same(c.t, "the revision", fmt.Sprint(c.revision()), fmt.Sprint(revision))
 		c.run("import all --to-prefix=/b/ --include-leased", 0, "305 created")
