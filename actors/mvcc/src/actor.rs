@@ -27,6 +27,9 @@ use rusd_storage::engine::missed_recently;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
+/// A defragmentation waits no longer than this for a removal that something else holds up, such as a download.
+const REMOVAL_PAUSE_MAX: Duration = Duration::from_secs(3);
+
 /// The actor.
 pub struct Mvcc {
     pub(crate) ticker: Ticker,
@@ -40,6 +43,8 @@ pub struct Mvcc {
     pub(crate) hasher: CompactionHasher,
     /// They wait for the removal of records that were held for watchers.
     pub(crate) defragmentations: Vec<Reply<Result<(), EtcdError>>>,
+    /// When they began to wait, or a compaction last removed something.
+    pub(crate) removed_at: Instant,
     /// Its own port, for the end of an install.
     pub(crate) switched: Port<StateSwitched>,
     pub(crate) warning_apply: Duration,
@@ -108,7 +113,12 @@ impl Mvcc {
             return;
         }
         let was_held = self.links.demand.holds().end_compactions();
-        if (await_removal || was_held) && self.core.machine().compaction_pending().is_some() {
+        if !await_removal {
+            self.removed_at = Instant::now();
+        }
+        let is_removing = self.core.machine().compaction_pending().is_some()
+            && self.removed_at.elapsed() < REMOVAL_PAUSE_MAX;
+        if (await_removal || was_held) && is_removing {
             return;
         }
         // Otherwise the copy would include records that a compaction has just removed.
@@ -231,7 +241,11 @@ receive! { ticking Mvcc:
         actor.apply(message.entries);
     };
     CompactStep => |actor, step, _context| {
+        let before = actor.core.machine().sizes();
         actor.drive(|core, effects| core.compact_step(step.max_records, effects));
+        if actor.core.machine().sizes() != before {
+            actor.removed_at = Instant::now();
+        }
         actor.defragment(true);
     };
     EngineWrote => |actor, wrote, _context| {
