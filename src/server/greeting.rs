@@ -20,7 +20,7 @@ pub(super) fn greet(listen: &Listen, data_dir: &Path, is_dev: bool) {
         if let Err(error) = writeln!(io::stdout(), "{endpoint}") {
             tracing::warn!(%error, "cannot write the URL to standard output");
         }
-        tokio::task::spawn_blocking(super::throwaway::remove_abandoned);
+        super::throwaway::tidy();
     }
 }
 

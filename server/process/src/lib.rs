@@ -39,4 +39,6 @@ pub use pools::Pools;
 pub use pressure::{MemoryUse, Pressure};
 pub use restart::{allow_restart, is_restartable, may_restart, restart_in_place};
 pub use restart::{restart_if_allowed, set_restartable};
-pub use signals::{StopSignal, confine_stop_signals, ignore_stray_signals, stop_signal};
+pub use signals::{
+    StopSignal, confine_stop_signals, ignore_stray_signals, stop_at_hangup, stop_signal,
+};

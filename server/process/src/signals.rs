@@ -104,6 +104,14 @@ pub fn confine_stop_signals() -> std::io::Result<()> {
     Ok(())
 }
 
+/// Turns the next SIGHUP into SIGTERM.
+pub async fn stop_at_hangup() -> std::io::Result<()> {
+    signal(SignalKind::hangup())?.recv().await;
+    // SAFETY: sending a signal to this process touches no memory of ours.
+    unsafe { libc::kill(libc::getpid(), libc::SIGTERM) };
+    Ok(())
+}
+
 /// Resolves with the signal that asks the process to stop. Must be called inside a tokio runtime; signals are
 /// caught from the first poll on.
 pub async fn stop_signal() -> std::io::Result<StopSignal> {

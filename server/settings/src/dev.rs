@@ -5,6 +5,7 @@ use super::flags::{self, DEV_FLAG};
 use super::model::{Config, InitialClusterState};
 use super::settings::{Place, Settings};
 use super::value::Value;
+use std::path::PathBuf;
 
 /// They name data that would outlast the server, or other members.
 const REFUSED: [&str; 10] = [
@@ -65,6 +66,21 @@ pub(super) fn build(settings: &mut Settings) -> Result<Config, ConfigError> {
         is_dev: true,
         ..config
     })
+}
+
+impl Config {
+    /// Replaces the data directory, also in the paths of the certificates that the member makes there.
+    pub fn move_to(&mut self, data_dir: PathBuf) {
+        let sides = [&mut self.tls.client, &mut self.tls.peer].into_iter();
+        for pair in sides.flat_map(|it| it.key_pair.iter_mut().chain(&mut it.client_key_pair)) {
+            for file in [&mut pair.cert_file, &mut pair.key_file] {
+                if let Ok(inside) = file.strip_prefix(&self.member.data_dir) {
+                    *file = data_dir.join(inside);
+                }
+            }
+        }
+        self.member.data_dir = data_dir;
+    }
 }
 
 fn fill(settings: &mut Settings, name: &str, value: Option<Value>) {

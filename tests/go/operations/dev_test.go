@@ -43,7 +43,7 @@ func firstLine(t *testing.T, cmd *exec.Cmd) string {
 func devDirectories(tmp string) []string { return h.Must(filepath.Glob(tmp + "/rusd-dev-*")) }
 
 // mustBeNew writes to the server, which must be empty and advertise this URL.
-func mustBeNew(t *testing.T, url string) {
+func mustBeNew(t *testing.T, url string) (cluster uint64) {
 	conn := h.Need(h.Dial(strings.TrimPrefix(url, "http://")))(t)
 	defer conn.Close()
 	put := h.Need(pb.NewKVClient(conn).Put(t.Context(), &pb.PutRequest{Key: []byte("k")}))(t)
@@ -51,21 +51,27 @@ func mustBeNew(t *testing.T, url string) {
 	if put.Header.Revision != 2 || len(members) != 1 || strings.Join(members[0].ClientURLs, ",") != url {
 		t.Errorf("%s: revision %d, members %v", url, put.Header.Revision, members)
 	}
+	return put.Header.ClusterId
 }
 
 func TestDevServersShareNothingAndLeaveNothing(t *testing.T) {
 	tmp := t.TempDir()
-	h.Check(t, os.MkdirAll(tmp+"/rusd-dev-of-a-user/data", 0o700))
 	killed := devCommand(t, tmp, h.SubjectBin(), "--dev")
 	firstLine(t, killed)
 	h.Check(t, killed.Process.Kill())
 	_ = killed.Wait()
-	abandoned := h.Must(filepath.Glob(tmp + "/rusd-dev-??????"))[0]
+	abandoned := devDirectories(tmp)[0]
+	h.Check(t, exec.Command("cp", "-a", abandoned, tmp+"/rusd-dev-of-a-user").Run())
+	clusters := sync.Map{}
 	servers := make([]*exec.Cmd, h.Size(4, 50))
 	var started sync.WaitGroup
 	for n := range servers {
 		servers[n] = devCommand(t, tmp, h.SubjectBin(), "--dev")
-		started.Go(func() { mustBeNew(t, firstLine(t, servers[n])) })
+		started.Go(func() {
+			if _, isShared := clusters.LoadOrStore(mustBeNew(t, firstLine(t, servers[n])), n); isShared {
+				t.Error("two servers have one cluster ID")
+			}
+		})
 	}
 	started.Wait()
 	h.Check(t, h.UntilCount(h.Patience, "directories removed", 1, func() int64 {
@@ -80,6 +86,29 @@ func TestDevServersShareNothingAndLeaveNothing(t *testing.T) {
 	}
 	if found := devDirectories(tmp); len(found) != 1 || !strings.HasSuffix(found[0], "of-a-user") {
 		t.Errorf("left: %v", found)
+	}
+}
+
+func TestDevKeepsItsCertificatesWithItsDataAndSparesDataThatIsWanted(t *testing.T) {
+	tmp := t.TempDir()
+	killed := devCommand(t, tmp, h.SubjectBin(), "--dev", "--auto-tls", "--listen-client-urls=https://127.0.0.1:0")
+	killed.Dir = tmp
+	firstLine(t, killed)
+	h.Check(t, killed.Process.Kill())
+	_ = killed.Wait()
+	directory := devDirectories(tmp)[0]
+	h.Need(os.Stat(directory + "/data/fixtures/client/key.pem"))(t)
+	if files := h.Need(os.ReadDir(tmp))(t); len(files) != 1 {
+		t.Errorf("it has written %v", files)
+	}
+	free := "http://127.0.0.1:0"
+	keeper := devCommand(t, tmp, h.SubjectBin(), "--data-dir="+directory+"/data", "--log-outputs=stdout",
+		"--listen-client-urls="+free, "--advertise-client-urls="+free, "--listen-peer-urls="+free)
+	stdout := h.Need(keeper.StdoutPipe())(t)
+	h.Check(t, keeper.Start())
+	h.Need(bufio.NewReader(stdout).ReadString('\n'))(t)
+	if marks := h.Must(filepath.Glob(directory + "/throwaway*")); len(marks) != 0 {
+		t.Errorf("a later --dev would delete it: %v", marks)
 	}
 }
 
