@@ -18,7 +18,7 @@ use rusd_messages::mvcc::{
 use rusd_messages::raft::EnginePersisted;
 use rusd_messages::ticker::{Ticker, Ticking};
 use rusd_messages::watch::Event;
-use rusd_messages::{Index, Moment, Port, Refused, Reply, Stop, Writer, receive};
+use rusd_messages::{Index, Moment, Port, Refused, Stop, Writer, receive};
 use rusd_proto::{EtcdError, RequestKind};
 use rusd_state::Applied;
 use rusd_state::lease::Leases;
@@ -26,9 +26,6 @@ use rusd_state::snapshot::Pin;
 use rusd_storage::engine::missed_recently;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
-
-/// A defragmentation waits no longer than this for a removal that something else holds up, such as a download.
-const REMOVAL_PAUSE_MAX: Duration = Duration::from_secs(3);
 
 /// The actor.
 pub struct Mvcc {
@@ -41,10 +38,6 @@ pub struct Mvcc {
     pub(crate) applied: watch::Sender<Index>,
     pub(crate) writer: EngineWriter,
     pub(crate) hasher: CompactionHasher,
-    /// They wait for the removal of records that were held for watchers.
-    pub(crate) defragmentations: Vec<Reply<Result<(), EtcdError>>>,
-    /// When they began to wait, or a compaction last removed something.
-    pub(crate) removed_at: Instant,
     /// Its own port, for the end of an install.
     pub(crate) switched: Port<StateSwitched>,
     pub(crate) warning_apply: Duration,
@@ -107,23 +100,8 @@ impl Mvcc {
         }
     }
 
-    /// Starts the waiting defragmentations, unless they `await_removal` and a compaction still has records to remove.
-    fn defragment(&mut self, await_removal: bool) {
-        if self.defragmentations.is_empty() {
-            return;
-        }
-        let was_held = self.links.demand.holds().end_compactions();
-        if !await_removal {
-            self.removed_at = Instant::now();
-        }
-        let is_removing = self.core.machine().compaction_pending().is_some()
-            && self.removed_at.elapsed() < REMOVAL_PAUSE_MAX;
-        if (await_removal || was_held) && is_removing {
-            return;
-        }
-        // Otherwise the copy would include records that a compaction has just removed.
-        self.drive(Core::flush);
-        for reply in std::mem::take(&mut self.defragmentations) {
+    fn defragment(&mut self) {
+        for reply in self.drive(Core::due_defragmentations) {
             self.writer.send(Work::Defragment { reply });
         }
     }
@@ -241,12 +219,8 @@ receive! { ticking Mvcc:
         actor.apply(message.entries);
     };
     CompactStep => |actor, step, _context| {
-        let before = actor.core.machine().sizes();
         actor.drive(|core, effects| core.compact_step(step.max_records, effects));
-        if actor.core.machine().sizes() != before {
-            actor.removed_at = Instant::now();
-        }
-        actor.defragment(true);
+        actor.defragment();
     };
     EngineWrote => |actor, wrote, _context| {
         actor.drive(|core, effects| core.engine_wrote(wrote.seq, effects));
@@ -261,8 +235,8 @@ receive! { ticking Mvcc:
     CheckLeases<Leases> => |actor, check, _context| check.answer(actor.core.machine().leases());
     DigestAt => |actor, wanted, _context| wanted.reply.send(actor.core.digest_at(wanted.index));
     Defragment => |actor, wanted, _context| {
-        wanted.reply.wait_with(&mut actor.defragmentations);
-        actor.defragment(actor.defragmentations.len() > 1);
+        actor.core.request_defragmentation(wanted.reply);
+        actor.defragment();
     };
     PinState<Pin> => |actor, wanted, _context| {
         if let Some(pinning) = actor.drive(Core::pin) {
@@ -276,7 +250,7 @@ receive! { ticking Mvcc:
     StateSwitched => |actor, switched, _context| {
         actor.drive(|core, effects| core.install(*switched.machine, switched.last_read, effects));
         switched.reply.send(());
-        actor.defragment(true);
+        actor.defragment();
     };
     Stop => |actor, stop, context| {
         actor.drive(Core::stop);

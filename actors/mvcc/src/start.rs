@@ -132,8 +132,6 @@ pub fn start(
         applied,
         writer,
         hasher: CompactionHasher::spawn(budget)?,
-        defragmentations: Vec::new(),
-        removed_at: std::time::Instant::now(),
         switched: mailbox.port("mvcc_switched", 1),
         warning_apply: config.warning_apply,
         effects: Vec::new(),

@@ -109,6 +109,11 @@ impl Hub {
         self.update_hold();
     }
 
+    /// Returns whether a hold after a compaction has kept anything.
+    pub(super) fn end_compaction_holds(&self) -> bool {
+        self.demand.holds().end_compactions()
+    }
+
     /// Keeps nothing for slow watchers if the store `needs_space`, or is near its quota.
     pub(super) fn before_removal(&self, needs_space: impl FnOnce(&ReadView) -> bool) {
         let (holds, view) = (self.demand.holds(), self.views.load());

@@ -20,6 +20,7 @@
 
 pub mod batching;
 mod bulk;
+mod defragment;
 mod effect;
 mod hub;
 mod index;
@@ -74,6 +75,7 @@ pub struct Core {
     revision_unreported: bool,
     /// Callers of compactions who wait for the physical removal.
     physical_compactions: Vec<Reply<ApplyResult>>,
+    defragmentations: defragment::Defragmentations,
     /// Credits through this entry are held back until the engine has caught up.
     withheld_through: Option<Index>,
     unwritten_bytes_max: usize,
@@ -105,6 +107,7 @@ impl Core {
             index: IndexEstimate::new(budget),
             revision_unreported: false,
             physical_compactions: Vec::new(),
+            defragmentations: Default::default(),
             withheld_through: None,
             unwritten_bytes_max: budget.store.unwritten,
             events_bytes_max: budget.store.events,
@@ -417,6 +420,7 @@ impl Core {
             self.machine.seal();
         }
         if step.found > 0 || step.removed > 0 || step.finished {
+            self.defragmentations.note_progress(self.now_ms);
             // What was only found is published too: an old view would hold on to the index as it was.
             self.publish(effects);
             self.write_out(effects);
