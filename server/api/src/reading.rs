@@ -174,7 +174,6 @@ mod tests {
         };
         let filtered = pb::RangeRequest {
             min_mod_revision: 1,
-            keys_only: true,
             ..everything()
         };
         // The first filtered read also fills the caches of the index.
