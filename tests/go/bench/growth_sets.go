@@ -133,7 +133,7 @@ func keySets() []growthSet {
 		{"range, highest value *", 3, ranged("", &pb.RangeRequest{SortOrder: descend, SortTarget: pb.RangeRequest_VALUE}).run},
 		{"gateway, last key", 100, viaGateway("kv/range", `{"key":"ay8=","range_end":"azA=","limit":1,"sort_order":2}`)},
 		{"status", 100, always("Maintenance/Status", &pb.StatusRequest{})},
-		{"rusdctl usage", 5, func(g *grower, _ int) { g.tool(harness.RusdctlBin(), "usage", "--endpoints="+g.member.Addr) }},
+		{"rusdctl usage *", 5, func(g *grower, _ int) { g.tool(harness.RusdctlBin(), "usage", "--endpoints="+g.member.Addr) }},
 		{"etcdctl snapshot save *", 1, func(g *grower, _ int) {
 			g.tool(harness.EtcdctlBin(), "snapshot", "save", "saved", "--endpoints="+g.member.Addr)
 		}},
