@@ -57,11 +57,13 @@ impl<'a> Pause<'a> {
         let pods = Members::observe(api, pod_names(name, replicas))
             .await?
             .facts(&set);
-        Ok(plan::pausing_partition(&pods).map(|partition| Self {
+        // What a failed rollout has spared stays spared, because its template is still installed.
+        let halted = plan::halting_partition(&pods).map_or(0, |it| it.min(partition(&set)));
+        Ok(plan::pausing_partition(&pods).map(|needed| Self {
             api,
             name,
             set,
-            partition,
+            partition: needed.max(halted),
         }))
     }
 
@@ -131,6 +133,22 @@ pub(super) async fn halt(api: &Kubernetes, name: &str, hash: &str) {
             "The rolling update is not paused, and may reach further pods: {error}. Roll back."
         );
     }
+}
+
+/// Undoes the halt of a Job that `prepare` has stopped, if the template `hash` is installed already. That is so with
+/// `kubectl apply`, and no later manifest would end the pause. `before` is the StatefulSet before the stop.
+pub(super) async fn undo_halt(
+    api: &Kubernetes,
+    name: &str,
+    hash: &str,
+    before: &Value,
+) -> Result<()> {
+    let set = api.get(&api.stateful_set(name)).await?.unwrap_or_default();
+    if annotation(&set["spec"]["template"], TEMPLATE) == hash && partition(&set) > partition(before)
+    {
+        set_partition(api, name, &set, partition(before)).await?;
+    }
+    Ok(())
 }
 
 /// Ends the pause that an earlier pod of this Job has left, as after a drain.

@@ -164,6 +164,9 @@ async fn prepare<'a>(
     secrets::provide(api, &wanted).await?;
     let was_running = jobs::delete_earlier(api, name, required::<String>(args, "job")?).await?;
     let (hash, is_guarded): (&String, _) = (required(args, "template")?, args.get_flag("guarded"));
+    if was_running && !is_guarded {
+        super::pause::undo_halt(api, name, hash, &set).await?;
+    }
     if !is_guarded && let Some(needed) = Pause::if_needed(api, name, replicas, hash).await? {
         pause.insert(needed).begin().await?;
     }
