@@ -211,6 +211,14 @@ impl FramePool {
         })))
     }
 
+    /// For a probe of the kernel's limits, which a pool's small first slab would not show.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn frame_of_full_slab() -> Option<Buffer> {
+        let pool = Self::new(usize::MAX);
+        pool.0.lock().mapped = FIRST_SLAB_FRAMES;
+        pool.take()
+    }
+
     /// A pool with a lock of its own, which takes up to `frames_max` frames from this one and keeps them. Sub-pools
     /// share slabs, so a nearly empty cache makes only one resident.
     pub(crate) fn sub_pool(&self, frames_max: usize) -> Self {

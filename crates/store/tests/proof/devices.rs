@@ -195,8 +195,10 @@ fn a_pool_grows_by_slabs_up_to_its_bound() {
     let pool = FramePool::new(600);
     assert_eq!(pool.resident_bytes(), 0);
     let first = pool.take().unwrap();
-    assert_eq!(pool.resident_bytes(), 2 << 20);
-    let rest: Vec<_> = std::iter::from_fn(|| pool.take()).collect();
+    assert_eq!(pool.resident_bytes(), 256 << 10);
+    let mut rest: Vec<_> = std::iter::from_fn(|| pool.take()).take(64).collect();
+    assert_eq!(pool.resident_bytes(), (256 << 10) + (2 << 20));
+    rest.extend(std::iter::from_fn(|| pool.take()));
     assert_eq!((rest.len(), pool.resident_bytes()), (599, 600 * PAGE_BYTES));
     std::thread::spawn(|| drop(first)).join().unwrap();
     assert!(pool.take().is_some());

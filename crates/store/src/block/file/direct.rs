@@ -33,11 +33,8 @@ pub(super) fn climb(file: &File, highest: DeviceKind) -> DeviceKind {
     {
         return DeviceKind::Buffered;
     }
-    let can_register = || {
-        FramePool::new(usize::MAX)
-            .take()
-            .is_some_and(|frame| ring.slot_of(&frame).is_some())
-    };
+    let can_register =
+        || FramePool::frame_of_full_slab().is_some_and(|frame| ring.slot_of(&frame).is_some());
     if highest <= DeviceKind::DirectFixed && can_register() {
         DeviceKind::DirectFixed
     } else {
