@@ -149,7 +149,7 @@ func runRecipe(t *testing.T, files map[string][]byte, script string, env ...stri
 	for name, content := range files {
 		h.Check(t, os.WriteFile(filepath.Join(dir, name), content, 0o600))
 	}
-	cmd := devCommand(t, dir, "bash", "-e", "-c", script)
+	cmd := devCommand(t, t.TempDir(), "bash", "-e", "-c", script)
 	cmd.Dir, cmd.Env = dir, append(cmd.Env, env...)
 	if output, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, output)
