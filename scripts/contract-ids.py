@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Holds the rows of tests/contract-ids.tsv against the tests, and docs/dev/contract.md against both.
+"""Holds the rows of tests/contract-ids.tsv against the tests, and tests/contract-tests.tsv against both.
 
-Fails if a row that rusd keeps has no test, or if docs/dev/contract.md is not what it would write now; `--write` writes it.
+Fails if a row that rusd keeps has no test, or if contract-tests.tsv is not what it would write now; `--write` writes it.
 
 A test names a row in its name: in Rust as `fn kv_r03_...` or in the name or a comment line of a golden script, in Go as
 `TestX_KVR03` or in the title of a case (`## KV-R03 ...`) or of a table's row (`"F-01 version"`).
@@ -13,44 +13,11 @@ import sys
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 ROWS = ROOT / "tests/contract-ids.tsv"
-PAGE = ROOT / "docs/dev/contract.md"
+INDEX = ROOT / "tests/contract-tests.tsv"
 SKIP = {"target", "vendor", ".git"}
 
-SECTIONS = {
-    "G": "Every call",
-    "KV-R": "Range",
-    "KV-S": "RangeStream",
-    "KV-P": "Put",
-    "KV-D": "DeleteRange",
-    "KV-T": "Txn",
-    "KV-C": "Compact",
-    "W": "Watch",
-    "L": "Lease",
-    "A": "Auth",
-    "C": "Cluster",
-    "M": "Maintenance",
-    "X": "Lock and Election",
-    "H": "gRPC health",
-    "E": "Errors",
-    "V": "Limits",
-    "P": "HTTP and the ports",
-    "T": "TLS",
-    "F": "Flags, environment variables and the configuration file",
-    "K": "What Kubernetes relies on",
-    "O": "Operation",
-    "PR": "The process",
-}
-
-HEAD = """# Compatibility contract
-
-Each row is one behavior of etcd 3.7 that clients, operators or tools can observe, with the tests that check it in rusd. A test
-has the row's ID in its name: `KV-R03` is `kv_r03` in a Rust test or golden script, and `KVR03` in Go. Rows marked "left out"
-are etcd behaviors that rusd does not implement.
-
-In addition, `tests/go/differential/metrics_test.go` compares metric names, types and labels with etcd's, and
-`proto/src/error.rs` lists the error texts and codes.
-
-`scripts/contract-ids.py --write` generates this page from `tests/contract-ids.tsv` and the tests.
+HEAD = """# The tests that check each row of contract-ids.tsv: the id, the test and its file.
+# scripts/contract-ids.py --write generates this file.
 """
 
 DASHED = re.compile(r"\b[A-Z]{1,2}-[A-Z]?\d\d\b")
@@ -119,26 +86,9 @@ def read_rows():
     return rows
 
 
-def link(test):
-    name, path = test
-    return f"[{name}](../../{path})"
-
-
-def proof(row):
-    tests = ", ".join(map(link, sorted(row.tests)))
-    if not row.left_out:
-        return tests
-    return f"left out: {row.left_out}" + (f"; in part: {tests}" if tests else "")
-
-
-def page(rows):
-    out = [HEAD]
-    for section, title in SECTIONS.items():
-        of_section = [row for row in rows.values() if row.section == section]
-        out.append(f"\n## {title}\n\n| id | what is observed | tests |\n|---|---|---|\n")
-        for row in of_section:
-            out.append(f"| {row.ident} | {row.sentence} | {proof(row)} |\n")
-    return "".join(out)
+def index(rows):
+    lines = (f"{row.ident}\t{name}\t{path}\n" for row in rows.values() for name, path in sorted(row.tests))
+    return HEAD + "".join(lines)
 
 
 def main():
@@ -146,15 +96,16 @@ def main():
     missing = [row.ident for row in rows.values() if not row.left_out and not row.tests]
     for ident in missing:
         print(f"no test names {ident}")
-    unknown = sorted({row.section for row in rows.values()} - set(SECTIONS))
+    sections = re.findall(r"^# ([A-Z-]+): ", ROWS.read_text(), re.MULTILINE)
+    unknown = sorted({row.section for row in rows.values()} - set(sections))
     if unknown:
         sys.exit(f"no section is named for {', '.join(unknown)}")
-    written = page(rows)
+    written = index(rows)
     if sys.argv[1:] == ["--write"]:
-        PAGE.write_text(written)
-    stale = not PAGE.exists() or PAGE.read_text() != written
+        INDEX.write_text(written)
+    stale = not INDEX.exists() or INDEX.read_text() != written
     if stale:
-        print(f"docs/dev/{PAGE.name} is stale: run scripts/contract-ids.py --write")
+        print(f"tests/{INDEX.name} is stale: run scripts/contract-ids.py --write")
     kept = sum(1 for row in rows.values() if not row.left_out)
     print(f"{kept - len(missing)} of {kept} rows have tests, {len(rows) - kept} are left out with a reason")
     return 1 if missing or stale else 0
