@@ -11,6 +11,9 @@
 //!   What survives a crash is a prefix of the inserts; opening repeats the batch
 //!   that is found in the journal, and so completes it. Larger batches pay the
 //!   price.
+//! - A batch is applied in random order, and no segment is reused before its
+//!   end. One that removes records therefore grows the file by their size. So
+//!   deletes go through the journal too, however many chunks they remove.
 //! - What it takes for a sync is none on Linux; `sync` mends that, and every
 //!   open checks it. Besides, `persist` flushes and then syncs the log file
 //!   through a descriptor of its own. The timer that flushes is off.
@@ -57,6 +60,8 @@ mod chunks;
 mod flush;
 #[cfg(target_os = "linux")]
 mod sync;
+#[cfg(test)]
+mod tests;
 
 use std::fs::File;
 use std::io;
@@ -245,8 +250,8 @@ impl Sled {
                 build_fences(&db)?;
             }
             ensure_syncs(dir, &db, &config)?;
-            replay_journal(&db)?;
-            let chunked = chunks::load(&db)?;
+            let mut chunked = chunks::load(&db)?;
+            replay_journal(&db, &mut chunked)?;
             Ok((db, chunked, complete || !exists))
         });
         let (db, chunked) = match opened {
@@ -337,29 +342,36 @@ fn write_whole(db: &Db, batch: &WriteBatch, mut chunked: Option<&mut Chunked>) -
     db.apply_batch(out)
 }
 
-/// Writes a batch without large values: the whole, then one change at a time.
-fn write_journaled(db: &Db, batch: &WriteBatch) -> sled::Result<()> {
+/// Writes a batch that neither stores nor overwrites a large value: the whole, then one change at a time.
+fn write_journaled(db: &Db, batch: &WriteBatch, chunked: Option<&mut Chunked>) -> sled::Result<()> {
     db.insert(JOURNAL_KEY, codec::encode(batch))?;
-    write_each(db, batch)
+    write_each(db, batch, chunked)
 }
 
-fn write_each(db: &Db, batch: &WriteBatch) -> sled::Result<()> {
+fn write_each(db: &Db, batch: &WriteBatch, mut chunked: Option<&mut Chunked>) -> sled::Result<()> {
     for op in batch.ops() {
         match op {
             Op::Put { key, value } => drop(db.insert(&key[..], &value[..])?),
-            Op::Delete { key } => drop(db.remove(&key[..])?),
+            Op::Delete { key } => {
+                db.remove(&key[..])?;
+                // The last chunk goes last, because an open finds their count by it.
+                let further = chunked.as_mut().and_then(|it| it.remove(key));
+                for number in 1..=further.unwrap_or(0) {
+                    db.remove(chunk_key(key, number))?;
+                }
+            }
         }
     }
     Ok(())
 }
 
 /// Completes the batch that was being written when a crash came.
-fn replay_journal(db: &Db) -> sled::Result<()> {
+fn replay_journal(db: &Db, chunked: &mut Chunked) -> sled::Result<()> {
     let Some(journal) = db.get(JOURNAL_KEY)? else {
         return Ok(());
     };
     match codec::decode(Bytes::copy_from_slice(&journal)) {
-        Some(batch) => write_each(db, &batch),
+        Some(batch) => write_each(db, &batch, Some(chunked)),
         None => Err(sled::Error::Corruption { at: None, bt: () }),
     }
 }
@@ -462,27 +474,32 @@ impl Engine for Sled {
             return self.with_state(|_| Ok(()));
         }
         let mut writer = self.writer.lock();
-        let chunked = self.with_state(|state| {
-            Ok(batch.ops().iter().any(|op| match op {
+        let (mut is_chunked, mut is_journaled) = (false, batch.bytes() <= JOURNAL_BYTES);
+        self.with_state(|state| {
+            let has_chunks = |op: &&Op| match op {
                 Op::Put { value, .. } if value.len() > CHUNK_BYTES => true,
                 op => !state.chunked.is_empty() && state.chunked.contains_key(op.key()),
-            }))
+            };
+            for op in batch.ops().iter().filter(has_chunks) {
+                is_chunked = true;
+                is_journaled &= matches!(op, Op::Delete { .. });
+            }
+            Ok(())
         })?;
-        let written = if chunked {
+        let write = match is_journaled {
+            true => write_journaled,
+            false => write_whole,
+        };
+        let written = if is_chunked {
             match &mut *self.state.write() {
-                Some(state) => {
-                    let State { db, chunked, .. } = state;
-                    write_whole(db, batch, Some(chunked))
-                }
+                Some(State { db, chunked, .. }) => write(db, batch, Some(chunked)),
                 None => return Err(EngineError::Closed { engine: NAME }),
             }
-        } else if batch.bytes() > JOURNAL_BYTES {
-            self.with_state(|state| Ok(write_whole(&state.db, batch, None)))?
         } else {
-            self.with_state(|state| Ok(write_journaled(&state.db, batch)))?
+            self.with_state(|state| Ok(write(&state.db, batch, None)))?
         };
         written.map_err(|failed| self.error("write", &failed))?;
-        writer.journal_in_use = !chunked && batch.bytes() <= JOURNAL_BYTES;
+        writer.journal_in_use = is_journaled;
         self.throttle(&mut writer, batch.bytes())
     }
 
