@@ -103,7 +103,7 @@ impl Hub {
             self.views.peek().compacted_revision().0,
         );
         match is_physical {
-            true => _ = holds.end_compactions(),
+            true => _ = self.end_compaction_holds(),
             false => holds.open_compaction(before.max(1)..=revision),
         }
         self.update_hold();

@@ -227,8 +227,11 @@ impl Core {
         }
     }
 
-    /// The state of another member is the live engine now, and durable.
+    /// The state of another member is the live engine now, and durable. A requested defragmentation begins again.
     pub fn installed(&mut self, progress: Progress) {
+        if let Some(copying) = &mut self.copying {
+            self.waiting.append(&mut copying.replies);
+        }
         self.copy_failed("a snapshot from another member replaced the storage".to_owned());
         self.progress = progress;
         self.shrinking.reset(progress.sizes.used_bytes());
