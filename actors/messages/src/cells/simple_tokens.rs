@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 use subtle::ConstantTimeEq;
 
-/// With so many, the quarter that has been idle for longest goes: the expired ones first.
+/// With so many, the quarter that has been idle for longest goes. Those whose session a stream holds go last.
 const TOKENS_MAX: usize = 65_536;
 
 /// See the module.
@@ -25,6 +25,16 @@ struct Token {
     user: Arc<str>,
     used_ms: AtomicU64,
     is_signed_out: Arc<AtomicBool>,
+}
+
+impl Token {
+    fn is_held(&self) -> bool {
+        Arc::strong_count(&self.is_signed_out) > 1
+    }
+
+    fn sign_out(self) {
+        self.is_signed_out.store(true, Release);
+    }
 }
 
 /// Lets a stream tell the sign-out of its token from the token's expiry.
@@ -40,7 +50,7 @@ impl Session {
         self.number
     }
 
-    /// Whether [`SimpleTokens::sign_out`] has ended it.
+    /// Whether its token was signed out, or this member could have missed that.
     pub fn is_signed_out(&self) -> bool {
         self.is_signed_out.load(Acquire)
     }
@@ -56,11 +66,11 @@ impl SimpleTokens {
     pub fn issue(&self, login: Index, user: &str, secret: &str, now_ms: u64) {
         let mut tokens = self.write();
         if tokens.len() >= TOKENS_MAX {
-            let last_use = |(number, token): (&u64, &Token)| (token.used_ms.load(Relaxed), *number);
+            let last_use =
+                |(number, it): (&u64, &Token)| (it.is_held(), it.used_ms.load(Relaxed), *number);
             let mut uses: Vec<_> = tokens.iter().map(last_use).collect();
-            for (_, number) in uses.select_nth_unstable(TOKENS_MAX / 4).0 {
-                tokens.remove(number);
-            }
+            let evicted = uses.select_nth_unstable(TOKENS_MAX / 4).0.iter();
+            (evicted.filter_map(|(.., number)| tokens.remove(number))).for_each(Token::sign_out);
         }
         let token = Token {
             text: Self::text(secret, login),
@@ -79,8 +89,14 @@ impl SimpleTokens {
     /// Ends one token and its session.
     pub fn sign_out(&self, number: u64) {
         if let Some(token) = self.write().remove(&number) {
-            token.is_signed_out.store(true, Release);
+            token.sign_out();
         }
+    }
+
+    /// Ends all tokens and their sessions. A snapshot does not say which sign-outs it has skipped.
+    pub fn sign_out_all(&self) {
+        let tokens = std::mem::take(&mut *self.write());
+        tokens.into_values().for_each(Token::sign_out);
     }
 
     /// Frees the tokens whose last use was before this time. Lookups continue while it searches for them.
@@ -88,9 +104,7 @@ impl SimpleTokens {
     /// An expired token stays while a stream holds its session. It may still be valid at another member, and be signed
     /// out there.
     pub fn remove_unused_since(&self, before_ms: u64) {
-        let is_used = |token: &Token| {
-            token.used_ms.load(Relaxed) >= before_ms || Arc::strong_count(&token.is_signed_out) > 1
-        };
+        let is_used = |token: &Token| token.used_ms.load(Relaxed) >= before_ms || token.is_held();
         let tokens = self.0.read().unwrap_or_else(PoisonError::into_inner);
         let unused = tokens.iter().filter(|(_, token)| !is_used(token));
         let unused: Vec<u64> = unused.map(|(number, _)| *number).collect();
@@ -100,7 +114,7 @@ impl SimpleTokens {
         }
     }
 
-    /// Ends all.
+    /// Ends all tokens, and no session.
     pub fn clear(&self) {
         self.write().clear();
     }
@@ -177,6 +191,19 @@ mod tests {
         drop(sessions);
         tokens.remove_unused_since(1);
         assert!(tokens.write().is_empty());
+    }
+
+    #[test]
+    fn a_04_a_session_ends_when_its_sign_out_could_go_unseen() {
+        let tokens = SimpleTokens::default();
+        tokens.issue(Index(1), "ann", "abc", 0);
+        let oldest = tokens.session(b"abc.0").unwrap();
+        for n in 2..=TOKENS_MAX as u64 + 1 {
+            tokens.issue(Index(n), "ann", "abc", n);
+        }
+        assert!(!oldest.is_signed_out(), "other tokens are evicted first");
+        tokens.sign_out_all();
+        assert!(oldest.is_signed_out() && tokens.write().is_empty());
     }
 
     #[test]

@@ -36,7 +36,7 @@ impl Core {
         effects: &mut Vec<Effect>,
     ) {
         // Any of them may have ended in the entries that this member will never see.
-        self.tokens.clear();
+        self.tokens.sign_out_all();
         machine.succeed(&self.machine, last_read);
         let older = std::mem::replace(&mut self.machine, machine);
         self.is_frozen = false;
