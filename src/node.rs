@@ -34,7 +34,7 @@ use bootstrap::{Beginning, BootstrapError, BootstrapParts};
 use disk_monitor::{DiskMonitor, Files};
 use graph::Graph;
 pub(crate) use initial_root::InitialRoot;
-pub(crate) use membership::Membership;
+pub(crate) use membership::{Membership, doubts_callers};
 use parts::RequestParts;
 pub(crate) use parts::{NodeParts, Parts};
 use peering::Peering;

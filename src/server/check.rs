@@ -1,14 +1,14 @@
 //! `rusd check-config`: reads the files that a configuration names, and starts nothing.
 
 use super::ServeError;
-use crate::node::{InitialRoot, NodeError, signing_keys};
+use crate::node::{InitialRoot, NodeError, doubts_callers, signing_keys};
 use rusd_net::tls::Endpoints;
-use rusd_settings::{AuthToken, Config};
+use rusd_settings::{Allowed, AuthToken, Collector, Config, Traces};
 
 /// Parses the certificates, the keys and root's first password.
 /// It creates no file, and opens no port or data directory.
 ///
-/// It fails for a file that would fail a start, and returns a warning for any other invalid file.
+/// It fails for a file that would fail a start, and returns a warning for any other invalid file or risky setting.
 pub fn check_files(config: &Config) -> Result<Vec<String>, ServeError> {
     let unused = Endpoints::check(&config.tls, &config.listen)?;
     if let AuthToken::Jwt(options) = &config.auth.token {
@@ -21,5 +21,35 @@ pub fn check_files(config: &Config) -> Result<Vec<String>, ServeError> {
     warnings.dedup();
     let root = InitialRoot::load(config).map_err(NodeError::Credentials)?;
     warnings.extend(root.and_then(|it| it.warning()));
+    warnings.extend(cautions(config).map(str::to_owned));
     Ok(warnings)
+}
+
+/// Valid settings that may not do what their author expects.
+fn cautions(config: &Config) -> impl Iterator<Item = &'static str> {
+    let lacks_port = |it: &Traces| {
+        matches!(Collector::parse(&it.address), Ok(Collector::Tcp(_, 443)))
+            && !it.address.contains(":443")
+    };
+    let cautions = [
+        (
+            config.cluster.force_new,
+            "--force-new-cluster can evict all other members at the next start, and does so at the start that upgrades \
+             1.3.0. Remove it, unless the cluster has lost its quorum for good",
+        ),
+        (
+            config.listen.gateway && config.listen.cors == Allowed::All,
+            "--cors is \"*\", so a web page of any site can call this member. Remove the setting, or name the origins",
+        ),
+        (
+            config.operations.traces.as_ref().is_some_and(lacks_port),
+            "--distributed-tracing-address has no port, so it means port 443. Write HOST:PORT",
+        ),
+        (
+            doubts_callers(config),
+            "clients and peers share a CA, so --auto-membership admits only members at listed or discovered URLs. Set \
+             --auto-membership-token, or keep --initial-cluster current",
+        ),
+    ];
+    (cautions.into_iter()).filter_map(|(applies, text)| applies.then_some(text))
 }

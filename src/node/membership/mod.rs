@@ -88,7 +88,7 @@ fn core_config(
         list,
         cluster_token: config.cluster.token.clone(),
         has_discovery: settings.discovery.is_some(),
-        doubts_callers: settings.token.is_empty() && tls::accepts_clients_as_peers(&config.tls),
+        doubts_callers: doubts_callers(config),
         lacks_a_volume: files.lacks_a_volume(),
         archive: config.backup.as_ref().map(|backup| ArchiveRules {
             restores: backup.restore_if_empty,
@@ -97,6 +97,13 @@ fn core_config(
         election_ms: millis(config.raft.election_timeout),
         timeout_ms: millis(settings.timeout),
     }
+}
+
+/// Whether a client could pass for a member of `--auto-membership`.
+pub(crate) fn doubts_callers(config: &Config) -> bool {
+    let lacks_token =
+        (config.cluster.auto_membership.as_ref()).is_some_and(|it| it.token.is_empty());
+    lacks_token && tls::accepts_clients_as_peers(&config.tls)
 }
 
 fn start_actor(

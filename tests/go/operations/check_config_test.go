@@ -15,6 +15,10 @@ func TestCheckConfigReadsFilesAndCreatesNone(t *testing.T) {
 	const https = "--listen-client-urls=https://127.0.0.1:1 --advertise-client-urls=https://127.0.0.1:1 "
 	own, other, junk := h.SelfSigned(t, "own"), h.SelfSigned(t, "other"), h.File(t, []byte("junk = 1"))
 	pair := "--cert-file=" + own.CertFile + " --key-file="
+	oneCA := " --auto-membership --client-cert-auth --trusted-ca-file=" + own.CertFile + " --peer-trusted-ca-file=" + own.CertFile +
+		" --peer-cert-file=" + own.CertFile + " --peer-key-file=" + own.KeyFile + " --peer-client-cert-auth" +
+		" --listen-peer-urls=https://127.0.0.1:2 --initial-advertise-peer-urls=https://127.0.0.1:2" +
+		" --initial-cluster=default=https://127.0.0.1:2"
 	for _, c := range []struct {
 		flags, variable string
 		status          int
@@ -25,6 +29,10 @@ func TestCheckConfigReadsFilesAndCreatesNone(t *testing.T) {
 		{flags: https + "--auto-tls --peer-auto-tls", output: valid},
 		{flags: https + pair + own.KeyFile, output: valid},
 		{flags: pair + other.KeyFile, output: "No listener uses that file"},
+		{variable: "ETCD_FORCE_NEW_CLUSTER=true", output: "warning: --force-new-cluster can evict all other members"},
+		{flags: "--cors=*", output: `warning: --cors is "*"`},
+		{flags: "--enable-distributed-tracing --distributed-tracing-address=localhost", output: "so it means port 443"},
+		{flags: https + pair + own.KeyFile + oneCA, output: "warning: clients and peers share a CA"},
 		{variable: "ETCD_NAMF=a", output: "warning: unrecognized environment variable ETCD_NAMF"},
 		{flags: https + pair + other.KeyFile, status: 1, output: "is not the key of"},
 		{flags: https + pair + own.KeyFile + " --client-cert-auth --client-crl-file=missing", status: 1, output: "missing"},
