@@ -191,10 +191,13 @@ async fn a_rolling_upgrade_continues_the_timeline() {
     let flags = [&QUICK[..], &[&flag]].concat();
     let mut cluster = Cluster::start_binary(Path::new(&old), false, 3, &flags);
     archived(&url, 1, 1);
-    cluster.binary = crate::support::binary().into();
     let mut states = Vec::new();
-    for (number, upgraded) in (4..).zip([None, Some(0), Some(1), Some(2)]) {
-        if let Some(member) = upgraded {
+    // All members are upgraded, and then go back.
+    let programs = [Path::new(crate::support::binary()), Path::new(&old)];
+    let steps = (programs.iter()).flat_map(|it| (0..3).map(move |member| Some((member, *it))));
+    for (number, step) in (4..).zip([None].into_iter().chain(steps)) {
+        if let Some((member, program)) = step {
+            cluster.binary = program.to_owned();
             cluster.stop(member);
             cluster.restart(member);
         }

@@ -1,4 +1,5 @@
-//! Three members are upgraded from the last release to this build, one at a time, while clients write, read and watch.
+//! Three members are upgraded from the last release to this build and back, one at a time, while clients write, read
+//! and watch.
 //!
 //! `RUSD_TEST_LAST_RELEASE` is the path of the old binary, which `scripts/last-release.sh` builds. That needs the git
 //! history, so `cargo test` ignores the upgrade and runs only a rolling restart. `.ci/run upgrade` runs the upgrade.
@@ -103,6 +104,13 @@ async fn roll_from(old: PathBuf) {
     resume(&mut cluster, 1, &new, &load).await;
     cluster.stop(2);
     resume(&mut cluster, 2, &new, &load).await;
+    // Each member goes back with its data: one after a crash, and the others after a stop.
+    cluster.kill(0);
+    resume(&mut cluster, 0, &old, &load).await;
+    for member in [1, 2] {
+        cluster.stop(member);
+        resume(&mut cluster, member, &old, &load).await;
+    }
 
     let operations = load.end().await;
     let revision = assert_equal_hashes(&cluster).await;

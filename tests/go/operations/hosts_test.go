@@ -22,6 +22,7 @@ const stepTime = 5 * time.Minute
 // standIns replace the commands that need a real host. The one for systemctl is in testdata.
 const standIns = `
 dpkg() { ln -sf "${@: -1}" "$ROOT/usr/bin/rusd"; }
+rusd() { "$ROOT/usr/bin/rusd" "$@"; }
 apt() { [ "$*" = "purge etcd-server" ] && systemctl stop etcd && rm -rf "${ROOT:?}"/{var/lib,etc/default,usr/bin}/etcd; }
 chown() { test -e "${@: -1}"; }
 `

@@ -266,4 +266,11 @@ func (s *hosts) upgrade() {
 		}
 	}
 	s.expect("first m1 m2 m3", 1, 2, 3)
+	if lastRelease := os.Getenv("RUSD_TEST_LAST_RELEASE"); lastRelease != "" {
+		for _, program := range []string{lastRelease, h.SubjectBin()} {
+			s.set("PACKAGE", program)
+			s.follow("Upgrade one member", 2)
+			s.expect("first m1 m2 m3", 1, 2, 3)
+		}
+	}
 }
