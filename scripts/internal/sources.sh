@@ -65,7 +65,7 @@ sources_of() {
             $2 "${go[@]}" "${rust[@]}" tests/{compatibility/releases,configurations,go} config packaging/{debian,helm/files} \
                 docs/{migrate,replacing,runbooks,tls}.md scripts/{azurite,clients,seaweedfs}.sh ':!tests/go/'{apiserver,helm,sweep}
             ;;
-        helm) $2 "${go[@]}" tests/go/helm config packaging docs/helm.md scripts/{helm,last-release}.sh ;;
+        helm) $2 "${go[@]}" tests/go/helm config packaging docs/{helm,replacing}.md scripts/{helm,last-release}.sh ;;
         apiserver) $2 "${go[@]}" tests/go/apiserver docs/rollback.md scripts/helm.sh ;;
         sweep) $2 "${go[@]}" tests/go/sweep ;;
         explore) $2 "${go[@]}" "${rust[@]}" tests/go/explorer scripts/faults.sh ;;

@@ -34,7 +34,7 @@ func TestLostVolumeAndReinstall(t *testing.T) {
 	r.run(r.deploy("--wait"))
 	members, certificate := r.check(3), r.secret("rusd-peer-tls", "tls.crt")
 	for i := range h.Size(1, 3) {
-		r.recreate(fmt.Sprintf("pvc/data-rusd-%d pod/rusd-%[1]d", i))
+		r.runPrepared(h.Chapters("replacing.md")["With Helm"]["With Helm"][0], fmt.Sprint("MEMBER=", i))
 		old := members
 		if members = r.check(3); members == old {
 			t.Fatalf("the member %d has kept its ID:\n%s", i, members)

@@ -19,9 +19,16 @@ func (r *release) logIn() { r.login = []string{"--user=root:" + r.secret("rusd-r
 // runbook runs one block of the chart's README, in a directory that the test's blocks share.
 func (r *release) runbook(heading string, block int, variables ...string) {
 	r.Helper()
-	blocks := h.Chapters("../packaging/helm/README.md")["Runbooks"]
+	r.runPrepared(chartRunbooks()[heading][block], variables...)
+}
+
+func chartRunbooks() h.Chapter { return h.Chapters("../packaging/helm/README.md")["Runbooks"] }
+
+// runPrepared runs commands that use the functions of the chart's README.
+func (r *release) runPrepared(commands string, variables ...string) {
+	r.Helper()
 	place := fmt.Sprintf("CHART=$PWD/packaging/helm; cd %q; %s\n", directory("files", r.namespace), strings.Join(variables, " "))
-	r.run(place + blocks["Prepare the shell"][0] + "\n" + blocks[heading][block])
+	r.run(place + chartRunbooks()["Prepare the shell"][0] + "\n" + commands)
 }
 
 func (r *release) createArchive() {
