@@ -290,8 +290,8 @@ pub(super) const TABLE: &[Flag] = sections! {
              --election-timeout if that is longer.";
         "raft-log-segment-bytes", Uint(64), "33554432", Works, "Size of each Raft log file, from 1 MiB to 1 GiB.";
         "raft-log-compression", Word(&["auto", "lz4", "none"]), "auto", Works,
-            "Compression of large Raft log records. rusd 1.0.0 cannot open a log that has had it. auto: a log keeps \
-             its format, and a new one is compressed unless that of another rusd member is not.";
+            "Compression of large Raft log records. auto: a log keeps its format, and a new one is compressed \
+             unless that of another rusd member is not.";
         "reader-threads", Uint(32), "2", Works, "Threads for large reads. Unless given, they grow with the CPUs.";
         "watch-ring-bytes", Uint(64), "8388608", Works,
             "Size of the in-memory buffer of recent events, from which watches catch up without reading the storage \
