@@ -394,7 +394,7 @@ impl Client {
         }
     }
 
-    /// Why a member with `--auto-membership` does not serve yet. It answers that at once.
+    /// Why a started member does not serve yet. That needs no login.
     pub async fn reason_for_waiting(&self, url: &Url) -> Option<String> {
         let request = http::Request::get("/readyz").header(http::header::HOST, url.authority());
         let response = timeout(
@@ -404,8 +404,12 @@ impl Client {
         .await
         .ok()?
         .ok()?;
-        let reason = response.body().strip_prefix("[-]membership failed: ")?;
-        Some(format!("it waits for its cluster: {}", reason.trim_end()))
+        let (awaited, reason) = match response.body().trim_end().split_once(" failed: ")? {
+            ("[-]membership", reason) => ("its cluster", reason),
+            ("[-]quorum", reason) => ("a quorum", reason),
+            _ => return None,
+        };
+        Some(format!("it waits for {awaited}: {reason}"))
     }
 
     /// Sends an HTTP request on a connection of its own.

@@ -27,10 +27,12 @@ use bind::bind_all;
 use futures_util::future::{Either, FutureExt, OptionFuture, join, select};
 use launch::{Held, membership_error};
 use runtimes::{Runtimes, runtime};
+use rusd_api::Context;
 use rusd_disk::DataDir;
 use rusd_messages::MemoryBudget;
 use rusd_net::listen::Placement;
 use rusd_net::tls::Endpoints;
+use rusd_peer::Peers;
 use rusd_process::{ServiceState, StopSignal};
 use rusd_rpc::http::health::Waiting;
 use rusd_rpc::http::{Http, Surface};
@@ -42,7 +44,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinHandle};
+use tokio::time::timeout;
 use tracing::info;
+
+/// A started member that has no leader after this time answers probes at its client URLs. Until then its clients wait
+/// in the kernel's backlog, which holds more of them.
+const QUORUM_WAIT: Duration = Duration::from_secs(3);
 
 /// Why a server that served well does not go on.
 #[derive(Clone, Copy, Debug)]
@@ -187,16 +194,13 @@ async fn serve(
     // Others may have to be heard before this member has joined them.
     server.serve_peers(node.peers());
     end.removed = node.removed();
-    let context = waiting.opened.get_or_init(|| node.context()).clone();
-    let when_full = async {
-        context.status.disk.appends_paused.raised().await;
-        waiting.full.get_or_init(move || context);
+    let when_stuck = once_stuck(&waiting, node.context(), node.peers().peers, || {
         server.accept_probes(&mut listeners, &http);
-    };
+    });
     // Members of a new cluster wait for each other, and may have to be told that nobody comes.
     let ended = tokio::select! {
         ended = end.comes() => ended?,
-        ready = ready(&mut node, membership.as_deref(), copy, root, when_full) => {
+        ready = ready(&mut node, membership.as_deref(), copy, root, when_stuck) => {
             ready?;
             server.start_relay(node.peers(), &parts.tls.peer);
             // The order that etcd has: first the member is ready, then its listeners say that they serve.
@@ -237,6 +241,30 @@ async fn once_waiting(gate: &StartGate, is_automatic: bool, accept: impl FnOnce(
     drop(reason.wait_for(|it| is_automatic || it.is_some()).await);
     accept();
     std::future::pending().await
+}
+
+/// Lets the probes see the node. The future calls `accept` once a full disk or the lack of a quorum delays the join.
+fn once_stuck(
+    waiting: &Waiting,
+    context: Arc<Context>,
+    peers: Arc<Peers>,
+    accept: impl FnOnce(),
+) -> impl Future<Output = ()> {
+    waiting.opened.get_or_init(|| context.clone());
+    (waiting.absent_voters).get_or_init(|| Box::new(move || peers.absent_voters()));
+    async move {
+        let mut when_full = pin!(async {
+            context.status.disk.appends_paused.raised().await;
+            waiting.full.get_or_init(|| context.clone());
+        });
+        while timeout(QUORUM_WAIT, &mut when_full).await.is_err() {
+            if waiting.lack_of_quorum().is_some() {
+                accept();
+                return when_full.await;
+            }
+        }
+        accept();
+    }
 }
 
 /// With `--auto-membership`, a learner serves no clients, which would only get errors from it.

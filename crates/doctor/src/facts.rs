@@ -37,6 +37,8 @@ pub struct Details {
     pub peer_faults: Vec<(String, PeerFault)>,
     /// The IDs of the connected members to which a new connection fails.
     pub undialable: Vec<u64>,
+    /// The IDs of the members to which a new connection fails because of a certificate.
+    pub tls_refusals: Option<Vec<(u64, TlsRefusal)>>,
     /// The IDs of the members in whose names it accepts requests without a signature.
     pub open_names: Vec<u64>,
     /// Whether its release admits a member that cannot be called back.
@@ -63,6 +65,27 @@ pub enum PeerFault {
     Copied,
     /// The connection fails with this error.
     Failed(String),
+}
+
+/// Which end of a new peer connection has rejected the other's certificate.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TlsRefusal {
+    /// The member that dials, with this error.
+    ByCaller(String),
+    /// The member that listens. Only its log has the error.
+    ByPeer,
+}
+
+impl TlsRefusal {
+    /// Classifies the error of a caller's handshake. None if no certificate is the cause.
+    pub fn of_handshake(error: &str) -> Option<Self> {
+        match error.strip_prefix("tls: failed to verify certificate: ") {
+            Some(cause) => Some(Self::ByCaller(cause.to_owned())),
+            None => error
+                .starts_with("remote error: tls: ")
+                .then_some(Self::ByPeer),
+        }
+    }
 }
 
 /// The use of one bound of a prefix quota.

@@ -187,10 +187,12 @@ async fn contact_endpoints(
     (seeds, given)
 }
 
-/// A member with `--auto-membership` answers only its probes while it waits. A running member would report on it.
+/// A member answers only its probes while it waits after a start. A serving member would report on it.
 async fn explain_waiting(client: &Client, cluster: &mut Cluster, have_all_failed: bool) {
     let failed = cluster.failed_endpoints.iter_mut();
-    let silent = failed.filter(|it| have_all_failed && it.1.contains("no response within"));
+    let timeouts = ["no response within", "no connection within"];
+    let is_silent = |error: &str| timeouts.iter().any(|it| error.contains(it));
+    let silent = failed.filter(|it| have_all_failed && is_silent(&it.1));
     join_all(silent.map(async |(url, error)| {
         *error = client
             .reason_for_waiting(&Url::parse(url, false).ok()?)
@@ -242,11 +244,8 @@ async fn certificates(client: &Client, seen: &Seen, found: &Result<Contact>) -> 
         });
     };
     // A member logs a handshake on its peer port as a rejected connection.
-    let mut ports = Vec::from_iter(
-        seen.chains
-            .is_empty()
-            .then_some(("peer", &member.listed.peer_ur_ls)),
-    );
+    let is_reported = seen.chains.iter().any(|it| it.has_leaf);
+    let mut ports = Vec::from_iter((!is_reported).then_some(("peer", &member.listed.peer_ur_ls)));
     match found {
         Ok(contact) if contact.connection.url.tls => {
             add("client", contact.connection.certificates())

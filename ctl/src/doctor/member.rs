@@ -19,7 +19,7 @@ const SETTLE_SECONDS: f64 = 5.0;
 pub struct Seen {
     pub member: Member,
     pub details: Details,
-    /// At first only the peer certificate, if the member reports it.
+    /// At first only the peer certificate and the CA files, if the member reports them.
     pub chains: Vec<Chain>,
     /// Whether it examines its peers for this user.
     pub can_relay: bool,
@@ -79,7 +79,7 @@ pub async fn observe(
         .await;
         if let Some(Ok((own, files, reported))) = own {
             (details, chains, can_relay) = (reported, files, true);
-            chains.retain(|it| it.has_leaf && it.place.starts_with("the peer "));
+            chains.retain(|it| !it.has_leaf || it.place.starts_with("the peer "));
             // A member at its connection limit accepts no further connection for `/metrics`.
             probe.metrics = probe.metrics.or(own.metrics);
             probe.exposure = probe.exposure.or(own.exposure);

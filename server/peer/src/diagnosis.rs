@@ -9,10 +9,11 @@ use super::neighbours::Versions;
 use super::peers::Peers;
 use super::remote::Remote;
 use super::responses::{PeerBody, json, text};
+use super::trial_dials;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use http::{Method, Response, StatusCode};
-use rusd_api::insight::Observe;
+use rusd_api::insight::{Dials, Observe};
 use rusd_api::{Api, Caller};
 use rusd_doctor::Result;
 use rusd_doctor::facts::{Details, DetailsById, Facts, PeerFault};
@@ -33,22 +34,6 @@ pub(super) const FACTS_PATH: &str = "/rusd/facts";
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// For a request of a member to itself, which is part of such a request.
 const SELF_TIMEOUT: Duration = Duration::from_secs(2);
-/// For each of two dials of a peer, which are also part of such a request.
-const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
-const URLS_MAX: usize = 8;
-
-/// Whether a new connection succeeds. A firewall or a stale DNS record leaves established streams intact.
-async fn can_dial(connector: &Connector, url: EtcdUrl) -> bool {
-    // A peer logs a connection without a request as rejected, so a request comes first. It can also fail because the
-    // peer is busy. Its kernel then still accepts a socket.
-    let request = dial::get(connector, &url, "/version", Bytes::new(), DIAL_TIMEOUT);
-    let has_responded = matches!(timeout(DIAL_TIMEOUT, request).await, Ok(Ok(_)));
-    has_responded
-        || matches!(
-            timeout(DIAL_TIMEOUT, connector.open_socket(&url, None)).await,
-            Ok(Ok(_))
-        )
-}
 
 /// Responds to another member.
 pub(super) async fn report(api: &Api) -> Response<PeerBody> {
@@ -92,21 +77,8 @@ impl Observe for Peers {
         self.open_names().iter().map(|it| it.0).collect()
     }
 
-    fn undialable(&self) -> BoxFuture<'_, Vec<u64>> {
-        let shared = self.shared();
-        let fails = |member: pb::Member| async move {
-            shared.connections.is_etcd(MemberId(member.id))?;
-            let dial = |url: &String| Some(can_dial(&shared.identity.connector, url.parse().ok()?));
-            let dials: Vec<_> = member
-                .peer_ur_ls
-                .iter()
-                .take(URLS_MAX)
-                .filter_map(dial)
-                .collect();
-            (!join_all(dials).await.contains(&true)).then_some(member.id)
-        };
-        let all = join_all(shared.published.load().members.iter().cloned().map(fails));
-        Box::pin(async { all.await.into_iter().flatten().collect() })
+    fn dial_peers(&self) -> BoxFuture<'_, Dials> {
+        Box::pin(trial_dials::all(self.shared()))
     }
 
     fn reach_self<'a>(&'a self, api: &'a Api, url: &'a EtcdUrl) -> BoxFuture<'a, Result<()>> {

@@ -26,7 +26,7 @@
 //! | `early_port` | the questions of the start gate, and the peer port before the member runs |
 //! | `survey` | the apply mode and version that a new member takes over |
 //! | `mixed`, `visit` | the comparison with etcd members; a client session with one of them |
-//! | `diagnosis` | the facts of all members, for `doctor` |
+//! | `diagnosis`, `trial_dials` | the facts of all members, and whether new connections work, for `doctor` |
 //! | `presence` | whether a member runs, for a snapshot without a quorum |
 //! | `archives` | the backup archives that the members have had |
 //! | `tunnels` | the connections on which a member relays its clients' calls |
@@ -78,6 +78,7 @@ mod stream;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod trial_dials;
 mod trust;
 mod tunnels;
 mod vetting;

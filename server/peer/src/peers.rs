@@ -125,6 +125,38 @@ impl Peers {
             .collect()
     }
 
+    /// Says which voters this member has no connection to, and why.
+    pub fn absent_voters(&self) -> String {
+        let published = self.shared.published.load();
+        let voters = || published.members.iter().filter(|it| !it.is_learner);
+        let absent = voters().filter_map(|member| {
+            let id = MemberId(member.id);
+            let cause = match self.remote(id)?.fault() {
+                Some(PeerFault::Forked) => "the history has forked".to_owned(),
+                Some(PeerFault::Failed(error)) => error,
+                _ if self.shared.connections.get(id).is_some() => return None,
+                _ => "no response".to_owned(),
+            };
+            let name = match member.name.as_str() {
+                "" => id.to_string(),
+                name => name.to_owned(),
+            };
+            Some(format!(
+                "{name} at {} ({cause})",
+                member.peer_ur_ls.join(",")
+            ))
+        });
+        let (absent, count) = (Vec::from_iter(absent), voters().count());
+        let needed = format!("a leader needs {} of {count} voters", count / 2 + 1);
+        match absent.is_empty() {
+            true => format!("{needed}, and all are connected"),
+            false => format!(
+                "{needed}, and there is no connection to {}",
+                absent.join(", ")
+            ),
+        }
+    }
+
     pub(super) fn modes(&self) -> Modes {
         **self.modes.load()
     }

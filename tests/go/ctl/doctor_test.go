@@ -28,8 +28,8 @@ type report struct {
 // of its findings with the expected ones. A finding is "level check: text".
 // Nothing about latency is compared.
 func doctor(env []string, status int, members string, findings ...string) error {
-	cmd := exec.Command(harness.RusdctlBin(), "doctor", "-w", "json", "--dial-timeout=30s", "--command-timeout=30s")
-	cmd.Env = append(harness.CleanEnv(), env...)
+	cmd := exec.Command(harness.RusdctlBin(), "doctor", "-w", "json")
+	cmd.Env = slices.Concat(harness.CleanEnv(), []string{"ETCDCTL_DIAL_TIMEOUT=30s", "ETCDCTL_COMMAND_TIMEOUT=30s"}, env)
 	output, err := cmd.CombinedOutput()
 	var got report
 	if json.Unmarshal(output, &got) != nil || cmd.ProcessState.ExitCode() != status {
@@ -103,6 +103,7 @@ func TestDoctor(t *testing.T) {
 		"warning settings: 2147483648 (2.0 GiB) on m2, m3; 8589934592 (8.0 GiB) on m1",
 		"ok settings: --max-txn-ops",
 		"ok patches: 3.7.1 or later",
+		"unchecked peer-trust: whether m1 can",
 		"warning certificates: the client port of m2 expires",
 		"warning certificates: the peer port of m1 expires",
 		"ok data: m1, m2, m3 have the same keys at revision 2",

@@ -11,6 +11,7 @@ const LEARNER_LAG_MAX: u64 = 5000;
 #[rustfmt::skip]
 const REMEDIES: &[(&str, &str)] = &[
     ("history has forked", "Keep the member's data until you have exported it."),
+    ("waits for a quorum", super::NO_QUORUM),
     ("waits for its cluster", "See docs/membership.md."),
     ("authentication failed", "Correct --user and --password."),
     ("user name is empty", "Set --user to a user with the root role."),
@@ -299,6 +300,11 @@ pub fn restart(cluster: &Observed<'_>, member: &Member, findings: &[Finding]) ->
         (
             false,
             "A certificate has expired or a TLS file cannot be loaded. Repair that first.".into(),
+        )
+    } else if blocks("peer-trust") {
+        (
+            false,
+            "A peer certificate is rejected. Repair that first.".into(),
         )
     } else if let Some(reason) = super::one_sided::hinders_restart(cluster, member)
         .or_else(|| super::one_sided::hinders_handover(cluster, member))

@@ -10,6 +10,7 @@ mod files;
 mod membership;
 mod one_sided;
 mod peer_keys;
+mod peer_trust;
 mod peer_urls;
 mod peers;
 mod refusals;
@@ -97,9 +98,10 @@ const NO_QUORUM: &str = "\"No quorum\" in docs/cluster.md lists the causes and t
 
 type Check = fn(&Observed<'_>, &mut Findings);
 
-const CHECKS: [(&str, Check); 25] = [
+const CHECKS: [(&str, Check); 26] = [
     ("endpoints", availability::endpoints),
     ("certificates", resources::certificates),
+    ("peer-trust", peer_trust::handshakes),
     ("health", availability::health),
     ("quorum", availability::quorum),
     ("membership", membership::automatic),

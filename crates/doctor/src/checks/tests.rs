@@ -1,5 +1,6 @@
 mod links;
 mod routine;
+mod trust;
 
 use crate::facts::{Details, DetailsById, PeerFault, QuotaUse};
 use crate::metrics::Metrics;

@@ -223,6 +223,8 @@ pub struct Waiting {
     pub membership: Option<Arc<dyn Fn() -> Option<String> + Send + Sync>>,
     /// Set if the disk was full after the start. Joining needs an entry in the log.
     pub full: Arc<OnceLock<Arc<Context>>>,
+    /// Set with `opened`. It says which voters are not connected.
+    pub absent_voters: Arc<OnceLock<Box<dyn Fn() -> String + Send + Sync>>>,
 }
 
 impl std::fmt::Debug for Waiting {
@@ -239,6 +241,13 @@ impl Waiting {
             (_, Some(membership)) => Some(rusd_proto::text::printable(&membership)),
             (full, None) => full.map(|_| "catching up after a full disk".to_owned()),
         }
+    }
+
+    /// Whom the member waits for, while its storage is open and it has no leader.
+    pub fn lack_of_quorum(&self) -> Option<String> {
+        let has_leader = self.opened.get()?.status.raft.leader().is_some();
+        let absent_voters = self.absent_voters.get().filter(|_| !has_leader)?;
+        Some(rusd_proto::text::printable(&absent_voters()))
     }
 
     /// Answers `/health`, before or after the member has joined.
@@ -268,6 +277,13 @@ impl Waiting {
         let read = Check::LinearizableRead;
         let needs_quorum =
             asked.checks.contains(&read) && (asked.single || !query.excludes(read.name()));
+        if joined.is_none()
+            && needs_quorum
+            && let Some(reason) = self.lack_of_quorum()
+        {
+            let report = format!("[-]quorum failed: {reason}\n");
+            return not_sniffed(text(StatusCode::SERVICE_UNAVAILABLE, report));
+        }
         let opened = self.opened.get().filter(|_| !needs_quorum);
         probe(joined.or(opened.map(Arc::as_ref)), asked, &query).await
     }

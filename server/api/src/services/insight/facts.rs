@@ -87,10 +87,10 @@ impl Api {
     pub async fn facts(&self) -> Option<Facts> {
         let (setup, peers) = self.insight.started.get()?;
         let tokens = OptionFuture::from(self.steering.get().map(|it| it.other_tokens()));
-        let (problem, dead_peer_urls, undialable, other_tokens) = join4(
+        let (problem, dead_peer_urls, dials, other_tokens) = join4(
             self.problem(),
             self.dead_peer_urls(setup, &**peers),
-            peers.undialable(),
+            peers.dial_peers(),
             tokens,
         )
         .await;
@@ -116,7 +116,8 @@ impl Api {
         details.quotas = Some(self.policies.fullest_quotas(&*self.context.views.load()));
         details.dead_peer_urls = Some(dead_peer_urls);
         details.peer_faults = peers.peer_faults();
-        (details.undialable, details.knows_admission) = (undialable, true);
+        (details.undialable, details.knows_admission) = (dials.undialable, true);
+        details.tls_refusals = Some(dials.refusals);
         details.open_names = peers.unsigned_members();
         details.other_tokens = other_tokens.unwrap_or_default();
         details.membership = self.steering.get().map(|it| it.status());

@@ -9,7 +9,7 @@ use crate::own::invalid;
 use crate::{Api, Caller, Rpc};
 use futures_util::future::BoxFuture;
 use prometheus::TextEncoder;
-use rusd_doctor::facts::{DetailsById, Facts};
+use rusd_doctor::facts::{DetailsById, Facts, TlsRefusal};
 use rusd_doctor::metrics::Metrics;
 use rusd_doctor::observed::Cluster;
 use rusd_proto::etcdserverpb::Member;
@@ -26,6 +26,15 @@ use tokio::sync::Semaphore;
 
 /// Diagnoses in flight. Further calls wait.
 const DIAGNOSES_MAX: usize = 4;
+
+/// The new connections to other members that have failed, by member ID.
+#[derive(Debug, Default)]
+pub struct Dials {
+    /// The connected members that accept no socket.
+    pub undialable: Vec<u64>,
+    /// The members with which TLS fails.
+    pub refusals: Vec<(u64, TlsRefusal)>,
+}
 
 /// Observes all members. The peer transport implements it.
 pub trait Observe: Send + Sync {
@@ -49,8 +58,8 @@ pub trait Observe: Send + Sync {
     /// The members in whose names any caller can use the peer port.
     fn unsigned_members(&self) -> Vec<u64>;
 
-    /// The connected members to which a new connection fails.
-    fn undialable(&self) -> BoxFuture<'_, Vec<u64>>;
+    /// Opens a new connection to each other member.
+    fn dial_peers(&self) -> BoxFuture<'_, Dials>;
 
     /// Fails if a peer URL is seen not to lead to this member.
     fn reach_self<'a>(

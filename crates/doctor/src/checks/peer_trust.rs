@@ -1,0 +1,66 @@
+//! Whether the members accept each other's present certificates. Their open connections do not show that.
+
+use super::{Findings, Observed, names};
+use crate::facts::TlsRefusal;
+use crate::observed::Member;
+use crate::report::Level;
+
+fn refusals<'a>(cluster: &'a Observed<'_>, of: &Member) -> Option<&'a [(u64, TlsRefusal)]> {
+    cluster.details(of)?.tls_refusals.as_deref()
+}
+
+/// Why `verifier` rejects the certificate of `owner`, in either direction of a connection.
+fn rejection<'a>(cluster: &'a Observed<'_>, verifier: &Member, owner: &Member) -> Option<&'a str> {
+    let of_dial = |from: &Member, to: &Member| {
+        // Another server may have taken the address of a member that is down.
+        let runs = to.probe.is_ok() || cluster.is_connected(to);
+        let mut all = refusals(cluster, from)?.iter();
+        Some(&all.find(|it| runs && it.0 == to.listed.id)?.1)
+    };
+    match (of_dial(verifier, owner), of_dial(owner, verifier)) {
+        (Some(TlsRefusal::ByCaller(error)), _) => Some(error),
+        (_, Some(TlsRefusal::ByPeer)) => Some("see `rejected connection` in the log"),
+        _ => None,
+    }
+}
+
+fn has_peer_tls(member: &Member) -> bool {
+    let mut urls = member.listed.peer_ur_ls.iter();
+    urls.any(|it| it.starts_with("https:") || it.starts_with("unixs:"))
+}
+
+pub(super) fn handshakes(cluster: &Observed<'_>, found: &mut Findings) {
+    if cluster.members.len() < 2 || !cluster.members.iter().any(has_peer_tls) {
+        return;
+    }
+    for owner in &cluster.members {
+        let name = owner.name();
+        let rejections = super::Groups::by(cluster, |verifier| {
+            rejection(cluster, verifier, owner).map(str::to_owned)
+        });
+        for (error, verifiers) in rejections.0 {
+            let verifiers = names(verifiers);
+            found.add(
+                Level::Blocker,
+                format!(
+                    "The peer certificate of {name} is rejected by {verifiers}: {error}. A connection between them \
+                     cannot be opened again, as after a restart."
+                ),
+                format!(
+                    "Add its CA to the --peer-trusted-ca-file of {verifiers}, or give {name} a valid certificate \
+                     that names its address. Neither needs a restart. See docs/tls.md."
+                ),
+            );
+        }
+    }
+    let reachable = cluster.reachable().map(|it| it.0);
+    let unknown = names(reachable.filter(|it| refusals(cluster, it).is_none()));
+    if !unknown.is_empty() {
+        found.add(
+            Level::Unchecked,
+            format!("It is unknown whether {unknown} can open new TLS connections to all peers."),
+            "Compare the members' peer certificates and CA files. Only rusd after 1.3.0 reports this, to the root role.",
+        );
+    }
+    found.otherwise_ok("No member rejects the present peer certificate of another.");
+}

@@ -1,0 +1,72 @@
+//! Peers that reject each other's certificates.
+
+use super::*;
+use crate::facts::TlsRefusal::{self, ByCaller, ByPeer};
+
+/// Each refusal is of a dial from the first member to the second.
+fn report(mut cluster: Cluster, refusals: &[(u64, u64, TlsRefusal)]) -> Report {
+    let mut details = details(&cluster);
+    for member in &mut cluster.members {
+        member.listed.peer_ur_ls = vec![format!("https://{}:2380", member.name())];
+        let own = refusals.iter().filter(|it| it.0 == member.listed.id);
+        details.get_mut(&member.listed.id).unwrap().tls_refusals =
+            (member.kind() == Some("rusd")).then(|| own.map(|it| (it.1, it.2.clone())).collect());
+    }
+    crate::diagnose(&cluster, &details)
+}
+
+#[track_caller]
+fn expect(report: &Report, level: Level, text: &str) {
+    let found = Vec::from_iter(report.findings.iter().filter(|it| it.check == "peer-trust"));
+    assert!(
+        matches!(found[..], [it] if it.level == level && it.message.contains(text)),
+        "{found:?}"
+    );
+}
+
+#[test]
+fn a_rejection_in_either_direction_forbids_every_restart() {
+    let unknown = || ByCaller("unknown authority".into());
+    for (refusals, text) in [
+        (
+            vec![(1, 3, unknown())],
+            "of m3 is rejected by m1: unknown authority.",
+        ),
+        (
+            vec![(3, 1, ByPeer)],
+            "of m3 is rejected by m1: see `rejected connection`",
+        ),
+        (
+            vec![
+                (1, 3, unknown()),
+                (2, 3, unknown()),
+                (3, 1, ByPeer),
+                (3, 2, ByPeer),
+            ],
+            "of m3 is rejected by m1, m2: unknown authority.",
+        ),
+    ] {
+        let report = report(healthy(3), &refusals);
+        expect(&report, Blocker, text);
+        assert!(report.members.iter().all(|it| !it.can_restart));
+    }
+}
+
+#[test]
+fn members_that_do_not_report_are_unknown_and_hinder_nothing() {
+    for (kinds, level, text) in [
+        (["rusd"; 3], Level::Ok, "No member rejects"),
+        (["3.7.1", "rusd", "rusd"], Unchecked, "whether m1 can"),
+    ] {
+        let report = report(of_kinds(&kinds), &[]);
+        expect(&report, level, text);
+        assert!(report.members.iter().all(|it| it.can_restart));
+    }
+}
+
+#[test]
+fn another_server_at_the_address_of_a_stopped_member_is_ignored() {
+    let mut cluster = of_kinds(&["rusd", "rusd", "stopped"]);
+    (1..=2).for_each(|id| replace_link(&mut cluster, id, 3, ""));
+    expect(&report(cluster, &[(1, 3, ByPeer)]), Level::Ok, "No member");
+}
