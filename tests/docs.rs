@@ -102,6 +102,20 @@ fn what_pages_point_at_exists() {
 }
 
 #[test]
+fn each_alert_links_to_its_remedy() {
+    let rules = fs::read_to_string(root().join("packaging/helm/files/alerts.yaml")).unwrap();
+    for rule in rules.split("- alert: ").skip(1) {
+        let mut lines = rule.lines().map(str::trim);
+        let link = lines.find_map(|line| line.strip_prefix("runbook_url: "));
+        let link = link.unwrap_or_else(|| panic!("no link in {rule}"));
+        let (path, heading) = link.split_once('#').unwrap_or((link, ""));
+        let page = root().join(path);
+        let exists = page.is_file() && (heading.is_empty() || has_heading(&page, heading));
+        assert!(exists, "{link} leads nowhere");
+    }
+}
+
+#[test]
 fn a_link_that_leads_nowhere_is_found() {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("docs");
     fs::create_dir_all(&dir).unwrap();

@@ -104,6 +104,8 @@ monitoring:
     labels: {}
   alerts:
     enabled: false
+    # The address of a copy of rusd's repository. Each alert's runbook_url is a path below it.
+    manualURL: ""
     labels: {}
   dashboard:
     enabled: false

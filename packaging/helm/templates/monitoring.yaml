@@ -22,6 +22,13 @@ spec:
 
 {{- if $monitoring.alerts.enabled }}
 {{- $groups := (.Files.Get "files/alerts.yaml" | fromYaml).groups }}
+{{- with $manual := $monitoring.alerts.manualURL }}
+  {{- range $groups }}
+    {{- range .rules }}
+      {{- $_ := set .annotations "runbook_url" (printf "%s/%s" (trimSuffix "/" $manual) .annotations.runbook_url) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
 {{- /* Where the job is known, the rules select it. Two releases then raise no alert twice. */}}
 {{- if $monitoring.serviceMonitor.enabled }}
   {{- range $groups }}

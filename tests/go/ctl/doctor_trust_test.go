@@ -2,10 +2,13 @@ package ctl
 
 import (
 	"fmt"
+	"io"
+	"net/http"
 	"os"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	h "rusd/tests/harness"
 )
@@ -14,7 +17,8 @@ import (
 func TestDoctorSeesAHalfDoneRotationAndAColdStart(t *testing.T) {
 	needRusdctl(t)
 	oldCA, newCA := h.NewAuthority(t, "old"), h.NewAuthority(t, "new")
-	old, renewed := oldCA.Issue(t, "member"), newCA.Issue(t, "member")
+	old := oldCA.Issue(t, "member")
+	renewed := newCA.Issue(t, "member", func(c *h.Certificate) { c.NotAfter = old.NotAfter.Add(-time.Hour) })
 	// fill writes the concatenation of some files.
 	fill := func(path string, from ...string) string {
 		var all []byte
@@ -53,6 +57,18 @@ func TestDoctorSeesAHalfDoneRotationAndAColdStart(t *testing.T) {
 	fill(bundles[2], oldCA.CertFile, newCA.CertFile)
 	fill(dialling[2], renewed.CertFile, renewed.KeyFile)
 	expect(1, "blocker peer-trust: of m3 is rejected by m2: see `rejected connection`")
+	client := http.Client{Transport: &http.Transport{TLSClientConfig: old.Client()}, Timeout: h.Patience}
+	response := h.Need(client.Get(m[2].ClientURL + "/metrics"))(t)
+	defer response.Body.Close()
+	metrics := string(h.Must(io.ReadAll(response.Body)))
+	for labels, first := range map[string]*h.Certificate{
+		`"client",file="certificate"`: old, `"peer",file="certificate"`: renewed, `"peer",file="ca"`: oldCA,
+	} {
+		line := fmt.Sprintf("rusd_tls_expiry_timestamp_seconds{endpoint=%s} %d\n", labels, first.NotAfter.Unix())
+		if !strings.Contains(metrics, line) {
+			t.Errorf("the metrics lack %s", line)
+		}
+	}
 	fill(serving[2], renewed.CertFile, renewed.KeyFile)
 	expect(1, "blocker peer-trust: of m3 is rejected by m2: x509: certificate signed by unknown authority")
 	fill(bundles[1], oldCA.CertFile, newCA.CertFile)

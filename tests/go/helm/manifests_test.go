@@ -87,8 +87,8 @@ func TestTheFlagsAndMetricsOfTheChartExist(t *testing.T) {
 			t.Errorf("rusd has no flag %s", flag[1])
 		}
 	}
-	// The store of the API server has a backup, but no peers.
-	names := strings.Fields(r.run(`grep -oP '\w+(?={job)' packaging/helm/files/dashboard.json | grep -v _peer_`))
+	// The store of the API server has a backup, but no peers and no alarm.
+	names := strings.Fields(r.run(`grep -oP '\w+(?={job)' packaging/helm/files/dashboard.json | grep -v -e _peer_ -e _alarms`))
 	r.await(func() error {
 		_, metrics := get("127.0.0.1", 2379, "/metrics", timeout)
 		for _, name := range names {
@@ -148,8 +148,10 @@ func TestAlertRules(t *testing.T) {
 	// The chart adds the job to each selector.
 	rules := file(nil)
 	r.run("helm template rusd packaging/helm --set monitoring.alerts.enabled=true,monitoring.serviceMonitor.enabled=true" +
+		" --set monitoring.alerts.manualURL=https://manual.test/" +
 		` --show-only templates/monitoring.yaml | sed -n '/^  groups:/,/^---/s/^  //p' >` + rules)
 	count := r.run("grep -c alert: packaging/helm/files/alerts.yaml")
+	r.equal("the links", r.run("grep -c 'runbook_url: https://manual.test/docs/' "+rules), count)
 	if checked := r.run("promtool check rules " + rules); !strings.Contains(checked, " "+count+" rules found") {
 		t.Fatalf("want %s rules, got %s", count, checked)
 	}

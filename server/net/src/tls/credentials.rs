@@ -8,8 +8,8 @@ use rusd_command_line::FileKind;
 use rusd_settings::{KeyPair, Security, TlsVersion};
 use rusd_x509::{Authorities, Certificate, Revocations, certificates};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
-use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ConfigBuilder, ConfigSide, WantsVerifier, WantsVersions};
@@ -105,6 +105,19 @@ impl Credentials {
             self.own.as_ref().is_some_and(Reloading::is_failing),
             self.authorities.as_ref().is_some_and(Reloading::is_failing),
             self.revocations.as_ref().is_some_and(Reloading::is_failing),
+        ]
+    }
+
+    /// When the first certificate expires in the own chain, and in the CA bundle. In seconds since 1970.
+    pub(super) fn expiries(&self) -> [Option<i64>; 2] {
+        fn first<'a>(all: impl Iterator<Item = &'a CertificateDer<'static>>) -> Option<i64> {
+            let decoded = all.flat_map(|der| Certificate::decode(der));
+            decoded.map(|it| it.not_after()).min()
+        }
+        let (own, authorities) = (self.own.as_ref(), self.authorities.as_ref());
+        [
+            own.and_then(|it| first(it.current().cert.iter())),
+            authorities.and_then(|it| first(it.current().iter())),
         ]
     }
 

@@ -6,7 +6,7 @@
 //! | `credentials` | the files of one end, as they are now |
 //! | `verifier` | all that is asked of the other end's certificate, as rustls wants it |
 //! | `recheck`, `revocable` | closing open connections whose certificate is no longer trusted |
-//! | `metrics` | which files cannot be reloaded |
+//! | `metrics` | when the files expire, and which cannot be reloaded |
 //! | `key_exchange`, `server_name` | key exchange groups and server names that Go accepts and rustls does not |
 //! | `shared_ca` | whether the peer port accepts the certificates of clients |
 //! | `attempt` | the log fields of a failed handshake |

@@ -52,6 +52,7 @@ tests:
             exp_annotations:
               summary: A member is sick. Clients may not notice it until another member fails.
               description: a is sick (slow_disk). `rusdctl doctor` has the remedy.
+              runbook_url: docs/health.md#sick-members
   - name: a member that does not know the proof's age hides no overdue proof
     interval: 1m
     input_series:
@@ -66,3 +67,98 @@ tests:
         eval_time: 20m
         exp_samples:
           - {value: 1, labels: '{job="late",alertname="rusdBackupUnproven"}'}
+  - name: restarts and an unreadable archive do not hide a stale backup
+    interval: 1m
+    input_series:
+      # The member b restarts every four minutes, and never learns of a point.
+      - {series: 'rusd_backup_age_seconds{job="restarts",instance="a"}', values: 0+60x30}
+      - {series: 'rusd_backup_newest_point_timestamp_seconds{job="restarts",instance="a"}', values: 1+0x30}
+      - {series: 'rusd_backup_interval_seconds{job="restarts",instance="a"}', values: 1+0x30}
+      - {series: 'rusd_backup_age_seconds{job="restarts",instance="b"}', values: 0+60x3 0+60x3 0+60x3 0+60x3 0+60x3 0+60x3}
+      - {series: 'rusd_backup_newest_point_timestamp_seconds{job="restarts",instance="b"}', values: 0+0x30}
+      - {series: 'rusd_backup_interval_seconds{job="restarts",instance="b"}', values: 1+0x30}
+      # The only member restarts too, and misses a scrape each time.
+      - {series: 'rusd_backup_age_seconds{job="unreadable",instance="a"}', values: 10 10 stale 0+60x2 stale 0+60x2 stale 0+60x2 stale 0+60x2 stale 0+60x2 stale 0+60x2}
+      - {series: 'rusd_backup_newest_point_timestamp_seconds{job="unreadable",instance="a"}', values: 1 60 stale 0+0x2 stale 0+0x2 stale 0+0x2 stale 0+0x2 stale 0+0x2 stale 0+0x2}
+      - {series: 'rusd_backup_interval_seconds{job="unreadable",instance="a"}', values: 1 1 stale 1+0x2 stale 1+0x2 stale 1+0x2 stale 1+0x2 stale 1+0x2 stale 1+0x2}
+      - {series: 'rusd_backup_age_seconds{job="never",instance="a"}', values: 0+60x3 0+60x3 0+60x3 0+60x3 0+60x3 0+60x3}
+      - {series: 'rusd_backup_newest_point_timestamp_seconds{job="never",instance="a"}', values: 0+0x30}
+      - {series: 'rusd_backup_interval_seconds{job="never",instance="a"}', values: 1+0x30}
+      - {series: 'rusd_backup_age_seconds{job="well",instance="a"}', values: 10+0x30}
+      - {series: 'rusd_backup_newest_point_timestamp_seconds{job="well",instance="a"}', values: 1+60x30}
+      - {series: 'rusd_backup_interval_seconds{job="well",instance="a"}', values: 1+0x30}
+      - {series: 'rusd_backup_age_seconds{job="well",instance="b"}', values: 0+60x30}
+      - {series: 'rusd_backup_newest_point_timestamp_seconds{job="well",instance="b"}', values: 0+0x30}
+      - {series: 'rusd_backup_interval_seconds{job="well",instance="b"}', values: 1+0x30}
+      # The first upload takes eight minutes. Another cluster turns its backup off.
+      - {series: 'rusd_backup_age_seconds{job="well-new",instance="a"}', values: _x9 0+60x7 10+0x14}
+      - {series: 'rusd_backup_newest_point_timestamp_seconds{job="well-new",instance="a"}', values: _x9 0+0x7 1000+60x14}
+      - {series: 'rusd_backup_interval_seconds{job="well-new",instance="a"}', values: _x9 1+0x22}
+      - {series: 'rusd_backup_age_seconds{job="well-off",instance="a"}', values: 10+0x7 stale}
+      - {series: 'rusd_backup_newest_point_timestamp_seconds{job="well-off",instance="a"}', values: 1+60x7 stale}
+      - {series: 'rusd_backup_interval_seconds{job="well-off",instance="a"}', values: 1+0x7 stale}
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{job=~"well.*",alertstate="firing"}[30m])
+        eval_time: 30m
+        exp_samples: []
+      - expr: count by (job, alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {value: 1, labels: '{job="restarts",alertname="rusdBackupStale"}'}
+          - {value: 1, labels: '{job="unreadable",alertname="rusdBackupStale"}'}
+          - {value: 1, labels: '{job="never",alertname="rusdBackupStale"}'}
+      - expr: count by (job, alertname) (ALERTS{alertstate="firing"})
+        eval_time: 18m
+        exp_samples:
+          - {value: 1, labels: '{job="restarts",alertname="rusdBackupStale"}'}
+          - {value: 1, labels: '{job="unreadable",alertname="rusdBackupStale"}'}
+          - {value: 1, labels: '{job="never",alertname="rusdBackupStale"}'}
+  - name: alarms, quotas and certificates
+    interval: 1m
+    input_series:
+      - {series: 'etcd_debugging_server_alarms{job="full",instance="a",alarm_type="NOSPACE"}', values: 1+0x20}
+      - {series: 'etcd_debugging_server_alarms{job="corrupt",instance="a",alarm_type="CORRUPT"}', values: 1+0x20}
+      - {series: 'etcd_debugging_server_alarms{job="well",instance="a",alarm_type="NOSPACE"}', values: 0+0x20}
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="filling",instance="a"}', values: 80+0x20}
+      - {series: 'etcd_server_quota_backend_bytes{job="filling",instance="a"}', values: 100+0x20}
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="well",instance="a"}', values: 79+0x20}
+      - {series: 'etcd_server_quota_backend_bytes{job="well",instance="a"}', values: 100+0x20}
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="well-unlimited",instance="a"}', values: 80+0x20}
+      - {series: 'etcd_server_quota_backend_bytes{job="well-unlimited",instance="a"}', values: '-1+0x20'}
+      # The test begins at time 0. These expire after 20, 2 and 29 days.
+      - {series: 'rusd_tls_expiry_timestamp_seconds{job="expiring",instance="a",file="ca"}', values: 1728000+0x20}
+      - {series: 'rusd_tls_expiry_timestamp_seconds{job="expired",instance="a",file="ca"}', values: 172800+0x20}
+      - {series: 'rusd_tls_expiry_timestamp_seconds{job="well",instance="a",file="ca"}', values: 2505600+0x20}
+      - {series: 'rusd_tls_expiry_timestamp_seconds{job="well-plain",instance="a",file="ca"}', values: 0+0x20}
+    promql_expr_test:
+      - expr: count by (job, alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {value: 1, labels: '{job="full",alertname="rusdNoSpaceAlarm"}'}
+          - {value: 1, labels: '{job="corrupt",alertname="rusdCorruptAlarm"}'}
+          - {value: 1, labels: '{job="filling",alertname="rusdQuotaNearlyFull"}'}
+          - {value: 1, labels: '{job="expiring",alertname="rusdCertificateExpiring"}'}
+          - {value: 1, labels: '{job="expired",alertname="rusdCertificateExpiring"}'}
+          - {value: 1, labels: '{job="expired",alertname="rusdCertificateExpiryImminent"}'}
+  - name: history that is never compacted
+    interval: 5m
+    input_series:
+      - {series: 'etcd_debugging_mvcc_current_revision{job="growing",instance="a"}', values: 1+100x320}
+      - {series: 'etcd_debugging_mvcc_compact_revision{job="growing",instance="a"}', values: 0+0x320}
+      - {series: 'etcd_debugging_mvcc_current_revision{job="stopped",instance="a"}', values: 5000+100x320}
+      - {series: 'etcd_debugging_mvcc_compact_revision{job="stopped",instance="a"}', values: 5000+0x320}
+      - {series: 'etcd_debugging_mvcc_current_revision{job="well",instance="a"}', values: 50000+100x320}
+      - {series: 'etcd_debugging_mvcc_compact_revision{job="well",instance="a"}', values: 0+100x320}
+      - {series: 'etcd_debugging_mvcc_current_revision{job="well-idle",instance="a"}', values: 50000+0x320}
+      - {series: 'etcd_debugging_mvcc_compact_revision{job="well-idle",instance="a"}', values: 0+0x320}
+      - {series: 'etcd_debugging_mvcc_current_revision{job="well-small",instance="a"}', values: 1+1x320}
+      - {series: 'etcd_debugging_mvcc_compact_revision{job="well-small",instance="a"}', values: 0+0x320}
+    promql_expr_test:
+      - expr: count by (job, alertname) (ALERTS{alertstate="firing"})
+        eval_time: 23h
+        exp_samples: []
+      - expr: count by (job, alertname) (ALERTS{alertstate="firing"})
+        eval_time: 26h
+        exp_samples:
+          - {value: 1, labels: '{job="growing",alertname="rusdHistoryNotCompacted"}'}
+          - {value: 1, labels: '{job="stopped",alertname="rusdHistoryNotCompacted"}'}
