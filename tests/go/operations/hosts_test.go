@@ -1,6 +1,7 @@
 package operations
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -35,6 +36,8 @@ type hosts struct {
 	network namespace.Network
 	// netns is the network namespace of each host that exists.
 	netns map[int]string
+	// moved is the address of each host that has left its first one.
+	moved map[int]string
 	// steps are the command blocks under each heading.
 	steps    h.Chapter
 	followed []string
@@ -65,6 +68,8 @@ func newHosts(t *testing.T) *hosts {
 }
 
 func (s *hosts) root(n int) string { return filepath.Join(s.home, fmt.Sprint("host", n)) }
+
+func (s *hosts) address(n int) string { return cmp.Or(s.moved[n], fmt.Sprint("10.0.0.", n)) }
 
 // install creates a host with a package of that server on it.
 func (s *hosts) install(n int, server string) {
@@ -128,7 +133,7 @@ func (s *hosts) try(n int, commands string) (string, error) {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "nsenter", "--net="+s.netns[n], "bash", "-c", script)
 	cmd.Env = append([]string{
-		"PATH=" + s.home + ":" + os.Getenv("PATH"), "ROOT=" + s.root(n), fmt.Sprint("NAME=m", n), fmt.Sprint("HOST=10.0.0.", n),
+		"PATH=" + s.home + ":" + os.Getenv("PATH"), "ROOT=" + s.root(n), fmt.Sprint("NAME=m", n), "HOST=" + s.address(n),
 	}, s.variables...)
 	var stderr strings.Builder
 	cmd.Dir, cmd.Stderr, cmd.WaitDelay = s.home, &stderr, patience

@@ -22,11 +22,14 @@ const (
 	shellSetup = "Preparing the shell"
 	// replacing is the chapter whose commands are in docs/replacing.md.
 	replacing = "Replacing a member"
+	// production is the chapter whose commands are in docs/production.md.
+	production = "A complete configuration"
 )
 
 func runbookChapters() map[string]h.Chapter {
 	chapters := h.Chapters(runbooks)
 	chapters[replacing] = h.Chapters("replacing.md")["By hand"]
+	chapters[production] = h.Chapters("production.md")[production]
 	return chapters
 }
 
@@ -41,6 +44,11 @@ var tasks = map[string][]struct {
 		{"Bootstrapping a cluster with TLS", (*hosts).requireCertificates},
 		{"Recovering from a full quota", (*hosts).fillQuota},
 		{replacing, (*hosts).replaceMember},
+	},
+	"production": {
+		{production, (*hosts).checkProduction},
+		{"Rotating the CA", (*hosts).rotateCA},
+		{"Moving a member to a new address", (*hosts).moveMember},
 	},
 	"recovery": {
 		{"Backing up and restoring with snapshots", (*hosts).restoreSnapshot},
@@ -63,7 +71,7 @@ func TestRunbooks(t *testing.T) {
 			// The PID namespace ends the servers even if this process is killed.
 			namespace.Run(t, syscall.CLONE_NEWNET|syscall.CLONE_NEWPID, func(t *testing.T) {
 				s := newHosts(t)
-				s.bootstrap(name == "members")
+				s.bootstrap(name)
 				for _, task := range list {
 					s.etcdctl(1, "del /app/ --prefix")
 					s.etcdctl(1, "put /app/a first")
@@ -82,9 +90,9 @@ func TestRunbooks(t *testing.T) {
 	}
 }
 
-func (s *hosts) bootstrap(isLastRelease bool) {
+func (s *hosts) bootstrap(list string) {
 	server := h.SubjectBin()
-	if isLastRelease {
+	if list == "members" {
 		server = cmp.Or(os.Getenv("RUSD_TEST_LAST_RELEASE"), server)
 	}
 	for n := 1; n <= 3; n++ {
@@ -92,7 +100,11 @@ func (s *hosts) bootstrap(isLastRelease bool) {
 	}
 	s.follow("Create the CA", 1)
 	s.follow("Issue a member certificate", 1, 2, 3)
-	s.follow("Configure the member", 1, 2, 3)
+	if list == "production" {
+		s.configureForProduction()
+	} else {
+		s.follow("Configure the member", 1, 2, 3)
+	}
 	s.startAll()
 }
 
@@ -110,7 +122,7 @@ func (s *hosts) expect(values string, on ...int) {
 		s.t.Errorf("expected the members %v:\n%s", on, members)
 	}
 	for _, n := range on {
-		contains(s.t, members, fmt.Sprintf(", started, m%d, https://10.0.0.%[1]d:2380, https://10.0.0.%[1]d:2379, false", n))
+		contains(s.t, members, fmt.Sprintf(", started, m%d, https://%s:2380, https://%[2]s:2379, false", n, s.address(n)))
 		if got := strings.Join(strings.Fields(s.etcdctl(n, "get /app/ --prefix --print-value-only")), " "); got != values {
 			s.t.Errorf("m%d has %q, expected %q", n, got, values)
 		}

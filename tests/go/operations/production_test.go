@@ -1,0 +1,91 @@
+package operations
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	h "rusd/tests/harness"
+)
+
+func (s *hosts) configureForProduction() {
+	// The archive needs a file system of its own.
+	mount := filepath.Join(s.home, "mnt/backup")
+	h.Check(s.t, os.MkdirAll(mount, 0o700))
+	h.Check(s.t, syscall.Mount("none", mount, "tmpfs", 0, ""))
+	s.t.Cleanup(func() { h.Check(s.t, syscall.Unmount(mount, syscall.MNT_DETACH)) })
+	s.follow("Create root's password", 1)
+	s.follow("Configure a production member", 1, 2, 3)
+}
+
+// awaitNoWarning waits until doctor passes the checks that the configuration is for, and has no warning.
+// Latencies depend on the load of this machine, and are not compared.
+func (s *hosts) awaitNoWarning() {
+	s.t.Helper()
+	h.Check(s.t, h.UntilSlowly(2*patience, func() error {
+		output, err := s.try(1, "rusdctl doctor --endpoints $HOST:2379 -w json")
+		if err != nil {
+			return err
+		}
+		var report struct {
+			Findings []struct{ Level, Check, Message string }
+		}
+		h.Check(s.t, json.Unmarshal([]byte(output), &report))
+		missing := map[string]bool{"backup": true, "certificates": true, "peer-trust": true, "exposure": true}
+		for _, finding := range report.Findings {
+			if finding.Level == "warning" && !strings.Contains(finding.Message, " p99 ") {
+				return fmt.Errorf("doctor warns: %+v", finding)
+			}
+			if finding.Level == "ok" {
+				delete(missing, finding.Check)
+			}
+		}
+		if len(missing) > 0 {
+			return fmt.Errorf("%v have not passed:\n%s", missing, output)
+		}
+		return nil
+	}))
+}
+
+func (s *hosts) checkProduction() {
+	s.awaitNoWarning()
+	s.requireCertificates()
+	_, err := s.try(1, "ETCDCTL_CERT=m1.crt ETCDCTL_KEY=m1.key etcdctl --endpoints $HOST:2379 get /app/a")
+	contains(s.t, err, "permission denied")
+	contains(s.t, s.etcdctl(1, `--user "root:$(<root.password)" get /app/a`), "first")
+	contains(s.t, s.run(1, "curl -fsS http://$HOST:2381/metrics"), "rusd_tls_expiry_timestamp_seconds")
+	contains(s.t, s.run(1, `grep 'starting an etcd server' "$ROOT/log"`), `"auto-compaction-retention":"1h`)
+	s.follow("Verify the archive", 1)
+}
+
+func (s *hosts) rotateCA() {
+	s.run(1, "cp root.crt old-root.crt; cp root.key old-root.key")
+	s.follow("Create the new CA", 1)
+	s.follow("Trust both CAs", 1, 2, 3)
+	_, err := s.try(1, strings.Join(s.steps["Remove the old CA"], "\n"))
+	contains(s.t, err, "member.crt: verification failed")
+	s.follow("Issue a member certificate", 1, 2, 3)
+	s.follow("Replace a member's certificate", 1, 2, 3)
+	s.follow("Replace the clients' certificates", 1)
+	s.follow("Remove the old CA", 1, 2, 3)
+	s.run(1, "cp new-ca.crt ca.crt")
+	_, err = s.try(1, "curl -fsS --cacert ca.crt --cert old-root.crt --key old-root.key https://$HOST:2379/version")
+	contains(s.t, err, "curl: (")
+	s.expect("first", 1, 2, 3)
+}
+
+// moveMember also moves the data to new files, as on another host. Its start proves the rotation before it.
+func (s *hosts) moveMember() {
+	s.run(3, "HOST=10.0.0.13\n"+strings.Join(s.steps["Issue a member certificate"], "\n"))
+	s.set("TO", "10.0.0.13")
+	s.follow("Record the new address", 3)
+	s.etcdctl(1, "put /app/b meanwhile")
+	s.run(3, "mv /var/lib/rusd /var/lib/old; cp -a /var/lib/old /var/lib/rusd; rm -r /var/lib/old")
+	s.netns[3], s.moved = s.network.AddHost(13), map[int]string{3: "10.0.0.13"}
+	s.follow("Start at the new address", 3)
+	s.expect("first meanwhile", 1, 2, 3)
+	s.awaitNoWarning()
+}
