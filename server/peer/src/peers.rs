@@ -131,11 +131,14 @@ impl Peers {
         let voters = || published.members.iter().filter(|it| !it.is_learner);
         let absent = voters().filter_map(|member| {
             let id = MemberId(member.id);
-            let cause = match self.remote(id)?.fault() {
+            let remote = self.remote(id)?;
+            let cause = match remote.fault() {
                 Some(PeerFault::Forked) => "the history has forked".to_owned(),
                 Some(PeerFault::Failed(error)) => error,
                 _ if self.shared.connections.get(id).is_some() => return None,
-                _ => "no response".to_owned(),
+                _ => remote
+                    .last_failure()
+                    .unwrap_or_else(|| "no response".to_owned()),
             };
             let name = match member.name.as_str() {
                 "" => id.to_string(),
@@ -146,7 +149,8 @@ impl Peers {
                 member.peer_ur_ls.join(",")
             ))
         });
-        let (absent, count) = (Vec::from_iter(absent), voters().count());
+        let (mut absent, count) = (Vec::from_iter(absent), voters().count());
+        absent.sort();
         let needed = format!("a leader needs {} of {count} voters", count / 2 + 1);
         match absent.is_empty() {
             true => format!("{needed}, and all are connected"),

@@ -46,8 +46,8 @@ pub struct Remote {
     shared: Shared,
     verdicts: Port<PeerVerdict>,
     vetted: Arc<Vetted>,
-    /// Why the last dial failed, if a stopped peer does not explain it.
-    failure: Mutex<Option<String>>,
+    /// Why a stream ended last, and whether that [has a cause](StreamEnd::has_cause).
+    failure: Mutex<Option<(String, bool)>>,
     policies: Arc<PolicyGate>,
     reading: Reading,
     urls: Mutex<Vec<EtcdUrl>>,
@@ -242,13 +242,18 @@ impl Remote {
         self.reads_messages.load(Ordering::Relaxed) && self.shared.hears_streams_of(self.id)
     }
 
-    fn failure(&self) -> MutexGuard<'_, Option<String>> {
+    fn failure(&self) -> MutexGuard<'_, Option<(String, bool)>> {
         self.failure.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn fault(&self) -> Option<PeerFault> {
-        let failure = self.failure().clone();
+        let failure = self.failure().clone().filter(|it| it.1).map(|it| it.0);
         self.vetted.fault(failure.filter(|_| *self.streams() == 0))
+    }
+
+    /// Why a stream ended last, even if the peer is merely down.
+    pub(super) fn last_failure(&self) -> Option<String> {
+        self.failure().clone().map(|it| it.0)
     }
 
     /// Whether it is connected, and understands what only members of rusd do.
@@ -335,7 +340,7 @@ impl Remote {
             };
             self.report_refusal(&end, &queue);
             self.log_end(kind, &end, &mut logged);
-            *self.failure() = end.has_cause().then(|| end.to_string());
+            *self.failure() = Some((end.to_string(), end.has_cause()));
             // Both streams fail at the same URL, and must not skip the next one between them.
             let _moved_already = self.url.compare_exchange(
                 at,

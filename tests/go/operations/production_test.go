@@ -77,7 +77,7 @@ func (s *hosts) rotateCA() {
 	s.expect("first", 1, 2, 3)
 }
 
-// moveMember also moves the data to new files, as on another host. Its start proves the rotation before it.
+// moveMember also moves the data to new files, as on another host. Its start also tests the rotated certificates.
 func (s *hosts) moveMember() {
 	s.run(3, "HOST=10.0.0.13\n"+strings.Join(s.steps["Issue a member certificate"], "\n"))
 	s.set("TO", "10.0.0.13")

@@ -59,7 +59,7 @@ pub(super) fn handshakes(cluster: &Observed<'_>, found: &mut Findings) {
         found.add(
             Level::Unchecked,
             format!("It is unknown whether {unknown} can open new TLS connections to all peers."),
-            "Compare the members' peer certificates and CA files. Only rusd after 1.3.0 reports this, to the root role.",
+            "Compare the peer certificates and CA files. Only rusd after 1.3.0 reports this, to the root role.",
         );
     }
     found.otherwise_ok("No member rejects the present peer certificate of another.");
