@@ -344,6 +344,28 @@ fn a_diff_compares_decoded_lines_and_marks_words() {
 }
 
 #[test]
+fn a_diff_marks_the_characters_of_a_long_line() {
+    let compared = |old: &str, new: &str| shown(&diff(b"", old.as_bytes(), new.as_bytes()));
+    let x = "é".repeat(1500);
+    let (old, new) = (format!("a\n{x}1{x}2{x}\n"), format!("b\n{x}3{x}{x}\n"));
+    let expected = [
+        "delete [1, 0] <a>".to_owned(),
+        format!("delete [2, 0] {x}<1>{x}<2>{x}"),
+        "insert [0, 1] <b>".to_owned(),
+        format!("insert [0, 2] {x}<3>{x}{x}"),
+    ];
+    assert!(compared(&old, &new) == expected);
+
+    // Too much lies between the changes to search it.
+    let x = "x".repeat(300_000);
+    let expected = [
+        format!("delete [1, 0] {x}<1{x}2>{x}"),
+        format!("insert [0, 1] {x}<3{x}4>{x}"),
+    ];
+    assert!(compared(&format!("{x}1{x}2{x}"), &format!("{x}3{x}4{x}")) == expected);
+}
+
+#[test]
 fn a_large_diff_is_cut() {
     let lines = |prefix| (0..6_000).map(move |it| format!("{prefix}{it}\n"));
     let [old, new] = ["a", "b"].map(|prefix| lines(prefix).collect::<String>());
