@@ -156,6 +156,8 @@ pub struct Client {
     command_timeout: Duration,
     /// One login serves all members. An etcd learner accepts tokens, but no login.
     token: Option<AsciiMetadataValue>,
+    /// How often a member may reject the token before [`status`](Self::status) fails.
+    token_attempts: usize,
 }
 
 /// A gRPC connection.
@@ -180,6 +182,7 @@ impl Client {
             dial_timeout: settings.dial_timeout,
             command_timeout: settings.command_timeout,
             token: None,
+            token_attempts: TOKEN_ATTEMPTS,
         })
     }
 
@@ -328,6 +331,15 @@ impl Client {
         Self { token, ..self }
     }
 
+    /// For a token of an earlier login. A member that rejects it has probably restarted, so waiting does not help.
+    /// Each attempt would count as a failed call in the findings of `doctor`.
+    pub fn with_aged_token(self) -> Self {
+        Self {
+            token_attempts: 2,
+            ..self
+        }
+    }
+
     pub fn has_token(&self) -> bool {
         self.token.is_some()
     }
@@ -348,8 +360,8 @@ impl Client {
                 .call(client.status(self.request(pb::StatusRequest {})))
                 .await
             {
-                Err(error) if error.contains("invalid auth token") && attempts < TOKEN_ATTEMPTS => {
-                }
+                Err(error)
+                    if error.contains("invalid auth token") && attempts < self.token_attempts => {}
                 outcome => return outcome,
             }
             // A voter has applied the login after a linearizable read. A learner serves none.

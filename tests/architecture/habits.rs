@@ -54,6 +54,7 @@ const TIMERS: &[(&str, usize, &str)] = &[
     ("server/net/src/discovery/service.rs", 1, "retries the discovery service before the member exists"),
     ("server/disk/src/revert/mod.rs", 1, "waits out a crashed member's promise not to vote"),
     ("src/server/runtimes.rs", 1, "spares each request's timer a system call"),
+    ("server/rpc/src/http/gateway/mod.rs", 1, "repeats a progress request for one watch of the console"),
     ("server/rpc/src/http/health.rs", 3, "one probe waits for a leader, or for links"),
     ("server/rpc/src/http/pprof.rs", 1, "the duration of a profile"),
     ("server/api/src/timeouts.rs", 1, "the deadline of one call"),

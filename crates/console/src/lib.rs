@@ -16,6 +16,7 @@ pub mod diff;
 pub mod guard;
 pub mod history;
 mod media;
+pub mod progress;
 mod routes;
 
 pub use routes::{Config, Mode, Warning, is_console_path, needs_login, read_json, serve};

@@ -78,9 +78,19 @@ fn lists_alarms(request: &[u8]) -> bool {
 pub struct Call {
     pub method: MethodDescriptor,
     pub is_read: IsRead,
+    /// Whether the request of a watch is followed by progress requests.
+    pub wants_progress: bool,
 }
 
 impl Call {
+    fn new(method: MethodDescriptor, is_read: IsRead) -> Self {
+        Self {
+            method,
+            is_read,
+            wants_progress: false,
+        }
+    }
+
     /// The call at a path below `/v3/`.
     pub fn at(path: &str) -> Option<Self> {
         if let Some(path) = path.strip_prefix("rusd/") {
@@ -91,7 +101,7 @@ impl Call {
             .as_ref()?
             .get_service_by_name(&format!("etcdserverpb.{service}"))?;
         let method = service.methods().find(|it| it.name() == name)?;
-        Some(Self { method, is_read })
+        Some(Self::new(method, is_read))
     }
 
     /// The path spells the names: `policy/quota/set` is `Policy.QuotaSet`.
@@ -108,7 +118,7 @@ impl Call {
             .find(|it| it.name().to_lowercase() == name)?;
         let reads = OWN_READS.contains(&method.full_name().trim_start_matches("rusdpb."));
         let is_read = if reads { READ } else { WRITE };
-        Some(Self { method, is_read })
+        Some(Self::new(method, is_read))
     }
 
     /// `/service/method`.

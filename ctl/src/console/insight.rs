@@ -2,24 +2,29 @@
 //! if the current endpoint keeps no history.
 
 use super::calls::Call;
-use super::upstream::Upstream;
-use crate::client::Url;
+use super::upstream::{Upstream, is_stale_login};
+use crate::client::{Client, Url};
 use crate::doctor::collect::{self, Handshakes};
 use bytes::Bytes;
 use prost::Message;
 use rusd_console::history::History;
+use rusd_doctor::facts::DetailsById;
 use rusd_doctor::metrics::Metrics;
-use rusd_doctor::observed::Observer;
+use rusd_doctor::observed::{Cluster, Observer};
 use rusd_json::errors::{internal, invalid, refusal};
 use rusd_proto::rusdpb::{DoctorRequest, DoctorResponse, MetricsRequest, MetricsResponse};
 use rusd_proto::{Code, EtcdError};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tonic::metadata::AsciiMetadataValue;
 
 /// Members log each handshake without a client certificate, so its results are reused for this long.
 const HANDSHAKES_INTERVAL: Duration = Duration::from_secs(600);
+/// The least time between two logins while a member keeps rejecting the token.
+const LOGIN_INTERVAL: Duration = Duration::from_secs(10);
+
+type Observed = (Cluster, DetailsById);
 
 /// The samples of one member.
 #[derive(Default)]
@@ -37,6 +42,8 @@ pub struct Insight {
     /// An endpoint that has returned its own history, and so need not be sampled.
     with_history: RefCell<Option<Url>>,
     handshakes: RefCell<Option<(Instant, Rc<Handshakes>)>>,
+    /// When a rejected token last caused a login. None once no member rejects it.
+    last_login: Cell<Option<Instant>>,
 }
 
 fn now_ms() -> i64 {
@@ -126,10 +133,43 @@ impl Insight {
         if let Some(error) = refused.filter(|it| it.code() != Code::Unavailable) {
             return Err(error);
         }
+        let client = upstream.client(token).with_aged_token();
+        let mut observed = self.observe(upstream, client, compare_data).await;
+        if self.needs_login(&observed, token.is_some()) {
+            if token.is_some() {
+                return Err(EtcdError::InvalidAuthToken);
+            }
+            // Without a quorum the login fails, and the findings say why.
+            if let Ok(link) = upstream.link().await
+                && upstream.log_in(&link).await.is_ok()
+            {
+                observed = self
+                    .observe(upstream, upstream.client(None), compare_data)
+                    .await;
+            }
+        }
+        if !rejects_token(&observed) {
+            self.last_login.set(None);
+        }
+        let response = DoctorResponse::from(rusd_doctor::diagnose(&observed.0, &observed.1));
+        Ok(response.encode_to_vec().into())
+    }
+
+    /// A member forgets its simple tokens when it restarts, while the others still accept them. If a new login has not
+    /// helped, the rejection is a finding. The page is then not asked for the password again.
+    fn needs_login(&self, observed: &Observed, is_page_token: bool) -> bool {
+        let is_due = |at: Instant| !is_page_token && at.elapsed() >= LOGIN_INTERVAL;
+        let is_needed = rejects_token(observed) && self.last_login.get().is_none_or(is_due);
+        if is_needed {
+            self.last_login.set(Some(Instant::now()));
+        }
+        is_needed
+    }
+
+    async fn observe(&self, upstream: &Upstream, client: Client, compare_data: bool) -> Observed {
         let known = self.handshakes.borrow().clone();
         let known = known.filter(|it| it.0.elapsed() < HANDSHAKES_INTERVAL);
         let known = known.as_ref().map(|it| &*it.1);
-        let client = upstream.client(token);
         let (cluster, details) = collect::cluster(
             Observer::Console,
             client,
@@ -142,7 +182,19 @@ impl Insight {
             let made = (Instant::now(), Rc::new(Handshakes::of(&cluster)));
             self.handshakes.replace(Some(made));
         }
-        let response = DoctorResponse::from(rusd_doctor::diagnose(&cluster, &details));
-        Ok(response.encode_to_vec().into())
+        (cluster, details)
     }
+}
+
+fn rejects_token((cluster, details): &Observed) -> bool {
+    let endpoints = cluster.failed_endpoints.iter().map(|it| &it.1);
+    let probes = cluster
+        .members
+        .iter()
+        .filter_map(|it| it.probe.as_ref().err());
+    let relayed = details.values().filter_map(|it| it.relayed_after.as_ref());
+    endpoints
+        .chain(probes)
+        .chain(relayed)
+        .any(|it| is_stale_login(it))
 }

@@ -10,7 +10,7 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Frame, Incoming};
 use prost_reflect::MessageDescriptor;
-use rusd_console::{Config, Mode, guard, read_json};
+use rusd_console::{Config, Mode, guard, progress, read_json};
 use rusd_json::errors::{self, invalid, refusal};
 use rusd_json::{json, json_response};
 use rusd_proto::{Code, EtcdError};
@@ -111,7 +111,13 @@ impl Console {
         Ok(whole(json_response(StatusCode::OK, body.to_string())))
     }
 
-    async fn forward(&self, call: Call, request: Request<Incoming>) -> Result<Response, EtcdError> {
+    async fn forward(
+        &self,
+        mut call: Call,
+        request: Request<Incoming>,
+    ) -> Result<Response, EtcdError> {
+        call.wants_progress =
+            call.method.name() == "Watch" && progress::is_wanted(request.headers());
         let token = request.headers().get(AUTHORIZATION);
         let token = token.map(|it| AsciiMetadataValue::try_from(it.as_bytes()));
         let token = token.transpose().map_err(invalid)?;

@@ -7,15 +7,17 @@ use crate::client::{Client, Connection, cause};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use prost::Message;
+use rusd_console::progress;
 use rusd_json::errors::{internal, refusal};
-use rusd_proto::etcdserverpb::WatchResponse;
+use rusd_proto::etcdserverpb::watch_request::RequestUnion;
+use rusd_proto::etcdserverpb::{WatchProgressRequest, WatchRequest, WatchResponse};
 use rusd_proto::{Code, EtcdError};
 use std::cell::{Cell, RefCell};
 use std::error::Error;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, oneshot, watch};
 use tonic::Status;
 use tonic::client::Grpc;
 use tonic::metadata::AsciiMetadataValue;
@@ -89,7 +91,7 @@ impl Upstream {
         }
     }
 
-    async fn log_in(&self, link: &Link) -> crate::Result<()> {
+    pub async fn log_in(&self, link: &Link) -> crate::Result<()> {
         if let Some((name, password)) = &self.user {
             let mut client = self.client(None).with_token(None);
             client.log_in(&link.connection, name, password).await?;
@@ -203,6 +205,10 @@ impl Upstream {
         token: Option<&AsciiMetadataValue>,
     ) -> Result<Responses, EtcdError> {
         let is_watch = call.method.is_server_streaming();
+        // The member keeps a watch for as long as its requests continue.
+        let (reading, dropped) = oneshot::channel::<()>();
+        let later = progress_requests(call.wants_progress).take_until(dropped);
+        let request = stream::iter([request]).chain(later);
         let mut request = match call.method.name() {
             // etcd refuses a login that carries an expired token.
             "Authenticate" => tonic::Request::new(request),
@@ -221,7 +227,7 @@ impl Upstream {
             ready.map_err(|error| Status::from_error(error.into()))?;
             // On the wire, a unary call is a stream with one response.
             let mut rest = grpc
-                .server_streaming(request, path, Marshalled)
+                .streaming(request, path, Marshalled)
                 .await?
                 .into_inner();
             let first = rest.message().await?;
@@ -248,6 +254,7 @@ impl Upstream {
         let (client, has_others) = (self.client(None), self.settings.endpoints.len() > 1);
         let is_silent = link.is_silent.clone();
         let rest = rest.take_until(async move {
+            let _reading = reading;
             let ended = client.unless_silent(&to, has_others, alive.changed()).await;
             is_silent.fetch_or(ended.is_err(), Ordering::Relaxed);
         });
@@ -255,7 +262,23 @@ impl Upstream {
     }
 }
 
-fn is_stale_login(error: &str) -> bool {
+/// Endless if they are wanted, and otherwise empty.
+fn progress_requests(is_wanted: bool) -> BoxStream<'static, Bytes> {
+    if !is_wanted {
+        return stream::empty().boxed();
+    }
+    let request = WatchRequest {
+        request_union: Some(RequestUnion::ProgressRequest(WatchProgressRequest {})),
+    };
+    let requests = stream::repeat(Bytes::from(request.encode_to_vec()));
+    let paced = requests.then(|request| async {
+        tokio::time::sleep(progress::INTERVAL).await;
+        request
+    });
+    paced.boxed()
+}
+
+pub fn is_stale_login(error: &str) -> bool {
     STALE_LOGIN.iter().any(|it| error.contains(it))
 }
 

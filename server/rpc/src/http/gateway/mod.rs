@@ -23,7 +23,7 @@ pub(super) use websocket::is_websocket;
 use super::{AnyBody, Client, Sent, sent, text};
 use crate::grpc::relay::Link;
 use bytes::Bytes;
-use futures_util::{FutureExt, StreamExt, TryStreamExt};
+use futures_util::{FutureExt, Stream, StreamExt, TryStreamExt, stream};
 use http::{Method, Request, Response, StatusCode};
 use http_body::Body as _;
 use http_body_util::BodyExt;
@@ -33,7 +33,8 @@ use percent_encoding::percent_decode_str;
 use replies::{Answer, Replies};
 use requests::{Requests, Text};
 use routes::Route;
-use rusd_api::{Api, CallType, Caller, context::TRANSPORT_OVERHEAD_BYTES};
+use rusd_api::{Api, CallType, Caller, Rpc, context::TRANSPORT_OVERHEAD_BYTES};
+use rusd_console::progress;
 use rusd_json::errors::{self, internal, invalid, refusal};
 use rusd_net::listen::memory::{Call, Sending, Share};
 use rusd_proto::{Code, EtcdError};
@@ -76,16 +77,28 @@ pub(super) async fn answer(
     }
     match exchange {
         Ok(exchange) if request.method() == Method::POST => {
+            let wants_progress =
+                exchange.route.rpc == Rpc::Watch && progress::is_wanted(request.headers());
             let body = request.into_body();
-            let text = Text {
+            let mut text = Text {
                 announced_bytes: body.size_hint().exact().and_then(|n| n.try_into().ok()),
                 pieces: body.into_data_stream().map_err(invalid).fuse().boxed(),
             };
+            if wants_progress {
+                text.pieces = text.pieces.chain(progress_requests()).boxed();
+            }
             exchange.answer(text, call).await
         }
         Ok(_) => failed(&refusal(Code::Unimplemented, "Method Not Allowed"), call),
         Err(error) => failed(&error, call),
     }
+}
+
+fn progress_requests() -> impl Stream<Item = Result<Bytes, EtcdError>> {
+    stream::repeat(()).then(|()| async {
+        tokio::time::sleep(progress::INTERVAL).await;
+        Ok(Bytes::from_static(br#"{"progress_request":{}}"#))
+    })
 }
 
 /// A call of which the head has been read: who wants what.
