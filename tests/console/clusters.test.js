@@ -2,9 +2,9 @@
 
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { click, launch, row, see, treeItem, visit, withPage } from "./support/browser.js";
+import { click, launch, row, see, signIn, treeItem, visit, withPage } from "./support/browser.js";
 import { pod } from "./support/kubernetes.js";
-import { ETCD, passwordOf, startCluster, startProxy, until } from "./support/servers.js";
+import { base64, Client, ETCD, passwordOf, startCluster, startProxy, until } from "./support/servers.js";
 
 const names = ["m1", "m2", "m3"];
 
@@ -53,6 +53,41 @@ test("open pages follow the death of the leader, and then of their own member", 
   );
 });
 
+test("rusdctl console logs in again when a restarted member has forgotten the token", async (t) => {
+  const { members, client, stop } = await startCluster({ names });
+  await until("authentication", () => client.put("k", "v"));
+  await client.enableAuth();
+  const [withUser, without] = [startProxy(members, `--user=root:${passwordOf("root")}`), startProxy(members)];
+  t.after(() => Promise.all([withUser.stop(), without.stop(), stop()]));
+  const assertHealthy = async (page) => {
+    await click(page, "Overview", "link");
+    await see(page, "3 of 3 members healthy");
+    assert.doesNotMatch(await page.locator(".verdict").innerText(), /auth token|Status calls|needs attention/);
+  };
+  const refused = [/^40[01] /, /^503 /];
+  await withPage(browser, { url: `${await without.nextUrl()}#/leases`, refused }, async (page) => {
+    await signIn(page, "root");
+    await see(page, "No leases.");
+    const url = await withUser.nextUrl();
+    const token = (await client.as("root")).token;
+    await members[2].restart();
+    await until("the restart", () =>
+      members[2].client
+        .call("kv/range", { key: "AA==" })
+        .catch(String)
+        .then((it) => /user name is empty/.test(it)),
+    );
+    await assert.rejects(new Client(members[2].url, token).get("k"), /invalid auth token/);
+    await withPage(browser, { url, refused }, assertHealthy);
+
+    await click(page, "Overview", "link");
+    await see(page, "Your login has expired");
+    await page.getByLabel("Password").fill(passwordOf("root"));
+    await click(page, "Sign in");
+    await assertHealthy(page);
+  });
+});
+
 test("etcd works through rusdctl console", async (t) => {
   // An election on a busy machine would fail the writes of this test.
   const flags = ["--heartbeat-interval=500", "--election-timeout=5000", "--unsafe-no-fsync"];
@@ -86,6 +121,9 @@ test("etcd works through rusdctl console", async (t) => {
     await see(page, /^Live$/);
     await client.put("/watched", "v");
     await row(page, "/watched").waitFor();
+    await client.call("kv/deleterange", { key: base64("/watched") });
+    await visit(page, "#/keys?prefix=/&tab=deleted");
+    await see(page, /^1 deletion in/);
     await click(page, "Leases", "link");
     await row(page, "/pods/cart").waitFor();
     await click(page, "Users and roles", "link");

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { assertAccessible, click, launch, row, see, visit, withPage } from "./support/browser.js";
+import { assertAccessible, click, launch, row, see, setHidden, visit, withPage } from "./support/browser.js";
 import { secret } from "./support/kubernetes.js";
 import { base64, scratch, startCluster, until } from "./support/servers.js";
 
@@ -26,12 +26,6 @@ before(async () => {
 after(() => Promise.all([browser?.close(), cluster?.stop()]));
 
 const at = (fragment, body, options) => withPage(browser, { url: `${cluster.url}/ui/${fragment}`, ...options }, body);
-
-const setHidden = (page, hidden) =>
-  page.evaluate((value) => {
-    Object.defineProperty(document, "hidden", { value, configurable: true });
-    document.dispatchEvent(new Event("visibilitychange"));
-  }, hidden);
 
 test("usage has a treemap to click into, the load, and quotas with their headroom", async () => {
   const quota = { prefix: base64("/app/large/"), max_keys: 10 };

@@ -1,20 +1,22 @@
 // The navigation, and the view that the URL names.
 
+import { contact, keepContact, onContactChange } from "./client/contact.js";
 import { credentials } from "./client/http.js";
 import { identity } from "./client/identity.js";
-import { label } from "./lib/bytes.js";
+import { showName } from "./lib/bytes.js";
 import { fill, h } from "./lib/dom.js";
+import { clock } from "./lib/format.js";
 import { successive } from "./lib/poll.js";
 import { href, parse } from "./lib/route.js";
-import { badge, button, iconButton, linkButton, pageHeader } from "./parts/controls.js";
+import { badge, button, iconButton, linkButton, pageHeader, sentence } from "./parts/controls.js";
 import { icon } from "./parts/icons.js";
-import { empty } from "./parts/states.js";
+import { empty, explain, notice } from "./parts/states.js";
 import { accessView } from "./views/access/view.js";
 import { keysView } from "./views/keys/view.js";
 import { leasesView } from "./views/leases.js";
 import { overviewView } from "./views/overview/view.js";
 import { usageView } from "./views/usage/view.js";
-import { watchView } from "./views/watch.js";
+import { forgetWatches, watchView } from "./views/watch.js";
 
 /** @import { Params } from "./lib/route.js" */
 /**
@@ -50,7 +52,7 @@ const notFound = () => ({
 /** @param {() => void} signOut */
 function account(signOut) {
   const { user, authEnabled, config } = identity;
-  const name = label(user) || (authEnabled === false ? "No authentication" : "rusdctl’s credentials");
+  const name = showName(user) || (authEnabled === false ? "No authentication" : "rusdctl’s credentials");
   return h(
     "div",
     { class: "account" },
@@ -63,6 +65,13 @@ function account(signOut) {
     ),
     credentials.token && iconButton("logout", "Sign out", signOut),
   );
+}
+
+function contactNotice() {
+  if (!contact.problem) return null;
+  const { title, advice } = explain(contact.problem);
+  const age = `The cluster’s state has been unknown since ${clock(contact.since)}, so this page may be out of date.`;
+  return notice("warning", title, sentence(`${advice} ${age}`));
 }
 
 /** @param {KeyboardEvent} event */
@@ -82,6 +91,9 @@ export function shell(signal, signOut) {
   const focusHeading = () => main.querySelector("h1")?.focus({ preventScroll: true });
   /** @type {{name: string, page: Page} | undefined} */
   let shown;
+  const outage = h("div", { class: "stack" });
+  // The overview says it in its verdict.
+  const drawOutage = () => fill(outage, shown?.name !== "overview" && contactNotice());
 
   function route() {
     const { view: name, params } = parse(location.hash);
@@ -89,7 +101,8 @@ export function shell(signal, signOut) {
     const view = VIEWS.find((candidate) => candidate.name === name);
     const isFirst = !shown;
     shown = { name, page: (view?.open ?? notFound)(params, nextSignal()) };
-    fill(main, shown.page.content);
+    fill(main, outage, shown.page.content);
+    drawOutage();
     document.title = `${view?.title ?? "Page not found"} · rusd`;
     links.forEach((link, i) => (link.ariaCurrent = VIEWS[i] === view ? "page" : null));
 
@@ -99,6 +112,9 @@ export function shell(signal, signOut) {
 
   addEventListener("hashchange", route, { signal });
   addEventListener("keydown", focusSearch, { signal });
+  signal.addEventListener("abort", forgetWatches);
+  keepContact(signal);
+  onContactChange(signal, drawOutage);
   route();
   const sidebar = h(
     "header",

@@ -90,6 +90,12 @@ export const click = (scope, name, role = "button") => scope.getByRole(role, { n
 /** Goes to another view without loading the page again, which would end the login. */
 export const visit = (page, fragment) => page.evaluate((hash) => void (location.hash = hash), fragment);
 
+export const setHidden = (page, hidden) =>
+  page.evaluate((value) => {
+    Object.defineProperty(document, "hidden", { value, configurable: true });
+    document.dispatchEvent(new Event("visibilitychange"));
+  }, hidden);
+
 export const row = (scope, text) => scope.getByRole("row").filter({ hasText: text });
 
 /** Rows move while the tree loads, so this matches only when it has finished. */

@@ -51,8 +51,8 @@ export function run(program, args) {
   const handle = {
     pid: child.pid,
     output: "",
-    async stop() {
-      if (children.has(child) && child.kill("SIGKILL")) await once(child, "exit");
+    async stop(signal) {
+      if (children.has(child) && child.kill(signal === "SIGTERM" ? signal : "SIGKILL")) await once(child, "exit");
     },
   };
   const record = (text) => (handle.output = (handle.output + text).slice(-20_000));
@@ -163,9 +163,12 @@ export async function startCluster({ names = ["solo"], program = RUSD, flags = [
     const member = {
       name,
       url,
+      settings,
       client: new Client(url),
       start: (...more) => (member.process = run(program, [...args, ...more])),
       stop: () => member.process.stop(),
+      /** After a clean stop, the member does not apply its logins again. */
+      restart: () => member.process.stop("SIGTERM").then(() => member.start()),
     };
     member.start();
     return member;

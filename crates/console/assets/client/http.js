@@ -3,7 +3,15 @@
 /** @import { Replies } from "./types.js" */
 
 /** The gRPC status codes that the pages act on. */
-export const Code = { deadline: 4, denied: 7, outOfRange: 11, unimplemented: 12, unavailable: 14, unauthenticated: 16 };
+export const Code = {
+  deadline: 4,
+  notFound: 5,
+  denied: 7,
+  outOfRange: 11,
+  unimplemented: 12,
+  unavailable: 14,
+  unauthenticated: 16,
+};
 
 const TIMEOUT_MS = 30_000;
 /** @type {Record<number, string | undefined>} */
@@ -27,6 +35,12 @@ export class ApiError extends Error {
 /** @type {(error: unknown, code: number) => boolean} */
 export const hasCode = (error, code) => error instanceof ApiError && error.code === code;
 
+/**
+ * Whether the request got no verdict from the cluster. A write may have been applied.
+ * @param {unknown} error
+ */
+export const isUnanswered = (error) => hasCode(error, Code.unavailable) || hasCode(error, Code.deadline);
+
 export const credentials = {
   token: "",
   session: "",
@@ -34,15 +48,24 @@ export const credentials = {
   renew: () => Promise.resolve(),
 };
 
-/** The error for a connection that failed. */
-export const unreachable = () => new ApiError({ message: "the server did not answer", reason: "network" });
+/**
+ * The error for a connection that failed.
+ * @param {AbortSignal} [signal] Of the request.
+ */
+export function unreachable(signal) {
+  const reason = signal?.reason?.name === "TimeoutError" ? "timeout" : "network";
+  return new ApiError({ message: "the server did not answer", reason });
+}
 
 /**
  * Sends one request, and returns a successful response.
- * @type {(path: string, body: object, signal: AbortSignal, token?: string) => Promise<Response>}
+ * @param {string} path
+ * @param {object} body
+ * @param {AbortSignal} signal
+ * @param {{token?: string, headers?: Record<string, string>}} options
  */
-export async function send(path, body, signal, token = credentials.token) {
-  const headers = new Headers({ "Content-Type": "application/json" });
+export async function send(path, body, signal, { token = credentials.token, headers: more } = {}) {
+  const headers = new Headers({ "Content-Type": "application/json", ...more });
   if (token) headers.set("Authorization", token);
   if (credentials.session) headers.set("X-Rusd-Session", credentials.session);
   // A member that is cut off from its leader would keep a watch open and silent, and let a login wait.
@@ -51,7 +74,7 @@ export async function send(path, body, signal, token = credentials.token) {
   headers.set("X-Rusd-Console", "1");
   const url = path.startsWith("api/") ? path : `../v3/${path}`;
   const response = await fetch(url, { method: "POST", headers, body: JSON.stringify(body), signal }).catch(() => {
-    throw unreachable();
+    throw unreachable(signal);
   });
   if (response.ok) return response;
   // A proxy reports its own errors as HTML.
@@ -72,7 +95,7 @@ export async function send(path, body, signal, token = credentials.token) {
  */
 export async function callOnce(path, body = {}, { signal, token, timeout = TIMEOUT_MS } = {}) {
   const limit = AbortSignal.any([AbortSignal.timeout(timeout), ...(signal ? [signal] : [])]);
-  const response = await send(path, body, limit, token);
+  const response = await send(path, body, limit, { token });
   return response.json().catch(() => {
     throw unreachable();
   });
@@ -107,6 +130,14 @@ export async function withLogin(attempt, signal) {
  * @param {number} [timeout] In milliseconds.
  */
 export const call = (path, body, signal, timeout) => withLogin(() => callOnce(path, body, { signal, timeout }), signal);
+
+/**
+ * Calls the API to change something. Leaving the view does not abort it: that would hide the outcome, and not undo it.
+ * @template {keyof Replies} P
+ * @param {P} path
+ * @param {object} body
+ */
+export const write = (path, body) => call(path, body, new AbortController().signal);
 
 /**
  * Maps the items with a few calls at a time, since a browser has only six connections to a server.

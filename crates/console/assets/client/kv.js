@@ -2,7 +2,7 @@
 
 import { toBase64 } from "../lib/bytes.js";
 import { prefixSpan, toRequest } from "../lib/spans.js";
-import { call, Code, hasCode } from "./http.js";
+import { call, write } from "./http.js";
 import { identity } from "./identity.js";
 
 /** @import { Bytes } from "../lib/bytes.js" */
@@ -21,50 +21,28 @@ export async function getKey(key, signal, revision, keysOnly) {
   return (await call("kv/range", { key: toBase64(key), revision, keys_only: keysOnly }, signal)).kvs?.[0];
 }
 
-/**
- * Up to `limit` versions before this one, newest first and without values, and the reason why there are no more.
- * @param {Bytes} key
- * @param {KeyValue} newest
- * @param {number} limit
- * @param {AbortSignal} signal
- * @returns {Promise<{versions: KeyValue[], end: "created" | "compacted" | "limit"}>}
- */
-export async function olderVersions(key, newest, limit, signal) {
-  const versions = [];
-  for (let kv = newest; kv.version !== "1";) {
-    if (versions.length === limit) return { versions, end: "limit" };
-    const older = await getKey(key, signal, String(BigInt(kv.mod_revision) - 1n), true).catch((error) => {
-      if (!hasCode(error, Code.outOfRange)) throw error;
-    });
-    if (!older) return { versions, end: "compacted" };
-    versions.push((kv = older));
-  }
-  return { versions, end: "created" };
-}
-
-/** @type {(key: Bytes, seen: KeyValue | undefined, operation: object, signal: AbortSignal) => Promise<Swap>} */
-async function swap(key, seen, operation, signal) {
+/** @type {(key: Bytes, seen: KeyValue | undefined, operation: object) => Promise<Swap>} */
+async function swap(key, seen, operation) {
   const request = {
     compare: [{ key: toBase64(key), target: "MOD", result: "EQUAL", mod_revision: seen?.mod_revision ?? "0" }],
     success: [operation],
     failure: [{ request_range: { key: toBase64(key) } }],
   };
-  const { succeeded = false, responses } = await call("kv/txn", request, signal);
+  const { succeeded = false, responses } = await write("kv/txn", request);
   return { succeeded, current: responses?.[0]?.response_range?.kvs?.[0] };
 }
 
 /**
- * Writes the value if the key is still as it was seen. The key keeps its lease.
- * @type {(key: Bytes, value: Bytes, seen: KeyValue | undefined, signal: AbortSignal) => Promise<Swap>}
+ * Writes the value if the key is still as it was seen. A key that exists keeps its lease, and a new one gets `lease`.
+ * @type {(key: Bytes, value: Bytes, seen: KeyValue | undefined, lease?: string) => Promise<Swap>}
  */
-export function putKey(key, value, seen, signal) {
-  const put = { key: toBase64(key), value: toBase64(value), ignore_lease: Boolean(seen?.lease) };
-  return swap(key, seen, { request_put: put }, signal);
+export function putKey(key, value, seen, lease) {
+  const leasing = seen ? { ignore_lease: Boolean(seen.lease) } : { lease };
+  return swap(key, seen, { request_put: { key: toBase64(key), value: toBase64(value), ...leasing } });
 }
 
-/** @type {(key: Bytes, seen: KeyValue, signal: AbortSignal) => Promise<Swap>} */
-export const deleteKey = (key, seen, signal) =>
-  swap(key, seen, { request_delete_range: { key: toBase64(key) } }, signal);
+/** @type {(key: Bytes, seen: KeyValue) => Promise<Swap>} */
+export const deleteKey = (key, seen) => swap(key, seen, { request_delete_range: { key: toBase64(key) } });
 
 /** @type {(prefix: Bytes, signal: AbortSignal) => Promise<{count: number, revision: string}>} */
 export async function countPrefix(prefix, signal) {
@@ -74,14 +52,14 @@ export async function countPrefix(prefix, signal) {
 
 /**
  * Deletes the prefix unless it has a key that was created after the revision. Returns how many, or null.
- * @type {(prefix: Bytes, revision: string, signal: AbortSignal) => Promise<number | null>}
+ * @type {(prefix: Bytes, revision: string) => Promise<number | null>}
  */
-export async function deletePrefix(prefix, revision, signal) {
+export async function deletePrefix(prefix, revision) {
   const range = toRequest(prefixSpan(prefix));
   const request = {
     compare: [{ ...range, target: "CREATE", result: "LESS", create_revision: String(BigInt(revision) + 1n) }],
     success: [{ request_delete_range: range }],
   };
-  const { succeeded, responses } = await call("kv/txn", request, signal);
+  const { succeeded, responses } = await write("kv/txn", request);
   return succeeded ? Number(responses?.[0]?.response_delete_range?.deleted ?? 0) : null;
 }

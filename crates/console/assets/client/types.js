@@ -1,6 +1,6 @@
 // The messages that the pages read. Bytes are base64, 64-bit integers are strings, and zero fields are absent.
 
-/** @typedef {{cluster_id?: string, member_id?: string, revision?: string}} Header */
+/** @typedef {{cluster_id?: string, member_id?: string, revision?: string, raft_term?: string}} Header */
 /**
  * @typedef {{key: string, value?: string, create_revision?: string, mod_revision: string, version?: string,
  *   lease?: string}} KeyValue
@@ -78,6 +78,7 @@
  *   "kv/range": Range,
  *   "kv/txn": {header: Header, succeeded?: boolean, responses?: TxnResult[]},
  *   "lease/leases": {leases?: {ID: string}[]},
+ *   "lease/revoke": object,
  *   "lease/timetolive": Lease,
  *   "cluster/member/list": {members?: ListedMember[]},
  *   "maintenance/status": Status,

@@ -2,15 +2,17 @@
 
 import { sleep, untilVisible } from "../lib/poll.js";
 import { toRequest } from "../lib/spans.js";
-import { ApiError, Code, hasCode, send, unreachable, withLogin } from "./http.js";
+import { onContactChange } from "./contact.js";
+import { ApiError, call, Code, isUnanswered, send, unreachable, withLogin } from "./http.js";
 
 /** @import { Span } from "../lib/spans.js" */
-/** @import { WatchEvent, WatchResponse } from "./types.js" */
+/** @import { Header, WatchEvent, WatchResponse } from "./types.js" */
 /**
  * @typedef {object} Listener
  * @property {(events: WatchEvent[]) => void} events
  * @property {(isConnected: boolean) => void} connection
  * @property {(revision: string) => void} compacted Events before this revision were missed.
+ * @property {(revision: string) => void} restored The cluster has another history. The watch starts anew after this.
  */
 
 /**
@@ -34,9 +36,37 @@ async function* messages(response) {
   }
 }
 
+/**
+ * The responses of one watch. Throws if the server refuses it, or the connection ends.
+ * @param {Span} span
+ * @param {{start_revision: string, filters?: string[]}} options
+ * @param {AbortSignal} signal
+ * @param {Record<string, string>} [headers]
+ */
+export async function* responses(span, options, signal, headers) {
+  const stream = new AbortController();
+  const request = { create_request: { ...toRequest(span), ...options, fragment: true } };
+  try {
+    const response = await send("watch", request, AbortSignal.any([signal, stream.signal]), { headers });
+    for await (const message of messages(response)) {
+      if (message.canceled && !message.compact_revision) {
+        const reason = message.cancel_reason?.replace(/^.*desc = /, "") ?? "the server canceled the watch";
+        throw new ApiError({ code: Code.denied, message: reason });
+      }
+      yield message;
+    }
+  } finally {
+    stream.abort();
+  }
+}
+
 /** Where a watch resumes. A large revision arrives in fragments, so a stream can end inside one. */
 export class Position {
   revision = 0n;
+  /** @type {Header | undefined} Of the newest stream. */
+  header;
+  /** @type {WatchEvent | undefined} The last event that was passed on. */
+  last;
   /** The events of that revision that were passed on, and those that the current stream has sent. */
   #passed = 0;
   #sent = 0;
@@ -62,37 +92,64 @@ export class Position {
       if (isFresh) this.#passed++;
       return isFresh;
     });
+    this.last = fresh.at(-1) ?? this.last;
     if (events.length && !fragment) this.moveTo(this.revision + 1n);
     return fresh;
   }
 }
 
 /**
- * Runs until the signal aborts. Throws if the server refuses the watch.
- * @type {(span: Span, listener: Listener, signal: AbortSignal) => Promise<void>}
+ * Whether the store no longer has the history that led to the position. A restore can keep the cluster's ID, and later
+ * writes can pass the old revision. So the last event is looked up too. The reads are linearizable, because a member
+ * that is only behind has a lower revision as well.
+ * @type {(span: Span, position: Position, signal: AbortSignal) => Promise<boolean>}
  */
-export async function follow(span, listener, signal) {
-  const position = new Position();
+async function wasRestored(span, { header: old, revision, last }, signal) {
+  if (!old) return false;
+  const { header } = await call("kv/range", { key: toRequest(span).key, count_only: true }, signal);
+  const isLower = BigInt(header.revision ?? 0) < revision - 1n || Number(header.raft_term) < Number(old.raft_term);
+  if (header.cluster_id !== old.cluster_id || isLower) return true;
+  if (!last) return false;
+  try {
+    const kv = (await call("kv/range", { key: last.kv.key, revision: last.kv.mod_revision }, signal)).kvs?.[0];
+    return last.type === "DELETE"
+      ? Boolean(kv)
+      : kv?.mod_revision !== last.kv.mod_revision || kv.value !== last.kv.value;
+  } catch (error) {
+    if (!(error instanceof ApiError && error.code === Code.outOfRange)) throw error;
+    return error.message.includes("future revision");
+  }
+}
 
+/**
+ * Runs until the signal aborts. Throws if the server refuses the watch.
+ * @type {(span: Span, position: Position, listener: Listener, signal: AbortSignal) => Promise<void>}
+ */
+export async function follow(span, position, listener, signal) {
   async function connect() {
     const stream = new AbortController();
     document.addEventListener("visibilitychange", () => stream.abort(), { signal: stream.signal });
+    // The stream of a frozen member or a dead host stays open, and would look live.
+    onContactChange(stream.signal, () => stream.abort());
+    const open = AbortSignal.any([signal, stream.signal]);
     try {
       position.restart();
-      const request = {
-        create_request: { ...toRequest(span), start_revision: String(position.revision), fragment: true },
-      };
-      for await (const message of messages(await send("watch", request, AbortSignal.any([signal, stream.signal])))) {
+      const options = { start_revision: String(position.revision) };
+      for await (const message of responses(span, options, open)) {
+        const isRestored = message.created && (await wasRestored(span, position, open));
+        // The position may belong to the next view by now.
+        if (signal.aborted) return;
         if (message.compact_revision) {
           position.moveTo(BigInt(message.compact_revision));
           return listener.compacted(message.compact_revision);
         }
-        if (message.canceled) {
-          const reason = message.cancel_reason?.replace(/^.*desc = /, "") ?? "the server canceled the watch";
-          throw new ApiError({ code: Code.denied, message: reason });
-        }
         if (message.created) {
-          position.revision ||= BigInt(message.header.revision ?? 0) + 1n;
+          const { revision = "0" } = (position.header = message.header);
+          if (isRestored || !position.revision) position.moveTo(BigInt(revision) + 1n);
+          if (isRestored) {
+            position.last = undefined;
+            return listener.restored(revision);
+          }
           listener.connection(true);
         }
         listener.events(position.advance(message));
@@ -106,7 +163,7 @@ export async function follow(span, listener, signal) {
     try {
       await withLogin(connect, signal);
     } catch (error) {
-      if (!hasCode(error, Code.unavailable)) throw error;
+      if (!isUnanswered(error)) throw error;
       if (signal.aborted) return;
       listener.connection(false);
       if (!document.hidden) await sleep(1000, signal);

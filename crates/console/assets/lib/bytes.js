@@ -70,6 +70,12 @@ export const visible = (text) => text.replace(UNPRINTABLE, (c) => (c === "\n" ||
 export const label = (text) => text.replace(UNPRINTABLE, escapeCharacter);
 
 /**
+ * The name of a user or role. White space at its ends is escaped too, since another client can create such a name.
+ * @param {string} name
+ */
+export const showName = (name) => label(name).replace(/^\s|\s$/g, escapeCharacter);
+
+/**
  * Bytes as UTF-8 text, with `\xNN` for each byte that is not part of a character.
  * @param {Bytes} bytes
  */

@@ -1,6 +1,6 @@
 // Small pieces that every view uses.
 
-import { shortKey } from "../lib/bytes.js";
+import { label, shortKey } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
 import { href } from "../lib/route.js";
 import { icon } from "./icons.js";
@@ -34,6 +34,15 @@ export const status = (text, tone) => h("span", { class: `status ${tone}` }, tex
 
 /** @param {...Child} children */
 export const muted = (...children) => h("span", { class: "muted" }, ...children);
+
+/**
+ * A sentence that has commands between backticks, as those of `doctor` do.
+ * @param {string} text
+ */
+export const sentence = (text) =>
+  label(text)
+    .split("`")
+    .map((part, i) => (i % 2 ? h("code", {}, part) : part));
 
 /**
  * A bar that illustrates a number which is also given as text.

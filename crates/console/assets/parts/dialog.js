@@ -1,6 +1,6 @@
 // A modal form.
 
-import { Code, hasCode } from "../client/http.js";
+import { isUnanswered } from "../client/http.js";
 import { fill, h } from "../lib/dom.js";
 import { button } from "./controls.js";
 import { errorNotice } from "./states.js";
@@ -13,7 +13,14 @@ import { errorNotice } from "./states.js";
  */
 
 /**
+ * The dialog for a new login opens over the one that waits for it.
+ * @param {HTMLElement} dialog
+ */
+const isOnTop = (dialog) => dialog === [...document.querySelectorAll("dialog")].at(-1);
+
+/**
  * Opens a dialog. It closes when `action` returns true, and stays open with the error if `action` throws.
+ * A request that was sent cannot be taken back, so nothing closes the dialog while `action` runs.
  * @param {{title: string, verb: string, danger?: boolean, wide?: boolean, signal: AbortSignal}} options
  * @param {Child} body
  * @param {(form: Form) => Promise<boolean>} action
@@ -25,38 +32,58 @@ export function openDialog({ title, verb, danger, wide, signal }, body, action) 
   // The second click of a double click must not confirm a conflict that the first one found.
   submit.onclick = ({ detail }) => detail < 2;
   const cancel = button("Cancel", () => dialog.close());
+  const progress = h("span", { class: "muted", role: "status" });
   /** @type {Form} */
   const form = { say: (...content) => fill(message, ...content), submit };
+
+  /** @param {boolean} isBusy */
+  function setBusy(isBusy) {
+    if (isBusy && document.activeElement === cancel) submit.focus();
+    submit.ariaDisabled = isBusy ? "true" : null;
+    cancel.disabled = isBusy;
+    fill(progress, isBusy && "Waiting for the cluster…");
+  }
 
   /** @param {SubmitEvent} event */
   async function onsubmit(event) {
     event.preventDefault();
-    if (submit.ariaDisabled === "true") return;
-    submit.ariaDisabled = "true";
+    if (cancel.disabled) return;
+    setBusy(true);
     try {
       if (await action(form)) dialog.close();
       // After a conflict the same button overwrites, so another press of Enter must not reach it.
       else if (submit.classList.contains("destructive")) message.focus();
     } catch (error) {
-      const isUncertain = hasCode(error, Code.unavailable) || hasCode(error, Code.deadline);
-      form.say(errorNotice(error), isUncertain && h("p", {}, "The change may have been applied."));
+      form.say(errorNotice(error), isUnanswered(error) && h("p", {}, "The change may have been applied."));
+      if (isUnanswered(error)) cancel.textContent = "Close";
     }
-    submit.ariaDisabled = null;
+    setBusy(false);
+    if (!signal.aborted) return;
+    // The view was left meanwhile. Only the outcome remains.
+    fill(content, message);
+    submit.remove();
+    cancel.textContent = "Close";
   }
 
   const content = h("div", { class: "dialog-body" }, body, message);
   const dialog = h(
     "dialog",
     { class: wide ? "wide" : null, "aria-label": title },
-    h("form", { onsubmit }, h("h2", {}, title), content, h("footer", {}, cancel, submit)),
+    h("form", { onsubmit }, h("h2", {}, title), content, h("footer", {}, progress, cancel, submit)),
   );
-  const close = () => dialog.close();
+  if (signal.aborted) return form;
+  const close = () => cancel.disabled || dialog.close();
+  /** @param {KeyboardEvent} event */
+  const holdEscape = (event) => event.key === "Escape" && cancel.disabled && isOnTop(dialog) && event.preventDefault();
+  // A browser lets a page refuse only the first of two `cancel` events.
+  addEventListener("keydown", holdEscape);
+  dialog.oncancel = () => !cancel.disabled;
   signal.addEventListener("abort", close);
   dialog.onclose = () => {
     signal.removeEventListener("abort", close);
+    removeEventListener("keydown", holdEscape);
     dialog.remove();
   };
-  if (signal.aborted) return form;
   document.body.append(dialog);
   dialog.showModal();
   return form;

@@ -10,13 +10,34 @@ import { concealed } from "./value.js";
 /** @import { Diff, DiffLine, KeyValue } from "../client/types.js" */
 
 const LINE_CHARACTERS = 2000;
+/** What remains at each end of an unchanged part of a long line. */
+const CONTEXT_CHARACTERS = 60;
 const SIGNS = { equal: " ", delete: "−", insert: "+" };
 
-/** @param {string} text */
-const shorten = (text) =>
-  text.length > LINE_CHARACTERS
-    ? [text.slice(0, LINE_CHARACTERS / 2), text.slice(-LINE_CHARACTERS / 2)].join(" … ")
-    : text;
+/**
+ * The ends of a long text, around a button that shows the rest.
+ * @type {(text: string, kept: number) => import("../lib/dom.js").Leaf[]}
+ */
+function shorten(text, kept) {
+  if (text.length <= 2 * kept + CONTEXT_CHARACTERS) return [visible(text)];
+  // Do not cut a surrogate pair.
+  const [start, end] = [kept, text.length - kept].map((at) => at + Number(/[\udc00-\udfff]/.test(text[at])));
+  const onclick = () => {
+    /** @type {HTMLElement | null} */ (more.closest(".code"))?.focus({ preventScroll: true });
+    more.replaceWith(visible(text.slice(start, end)));
+  };
+  const more = h("button", { type: "button", class: "elision", onclick }, `Show ${counted(end - start, "character")}`);
+  return [visible(text.slice(0, start)), more, visible(text.slice(end))];
+}
+
+/** @param {DiffLine} line */
+function marked({ op, parts }) {
+  const isLong = parts.reduce((sum, { text }) => sum + text.length, 0) > LINE_CHARACTERS;
+  return parts.map(({ text, changed }) => {
+    const isContext = isLong && !changed && (op === "equal" || parts.length > 1);
+    return h(changed ? "mark" : "span", {}, shorten(text, isContext ? CONTEXT_CHARACTERS : LINE_CHARACTERS / 2));
+  });
+}
 
 /** @param {DiffLine} line */
 const row = (line) =>
@@ -26,11 +47,7 @@ const row = (line) =>
     h("span", { class: "gutter" }, String(line.old ?? "")),
     h("span", { class: "gutter" }, String(line.new ?? "")),
     h("span", { class: "sign" }, SIGNS[line.op]),
-    h(
-      "span",
-      {},
-      line.parts.map(({ text, changed }) => h(changed ? "mark" : "span", {}, visible(shorten(text)))),
-    ),
+    h("span", {}, marked(line)),
   );
 
 /** @param {Diff} diff */

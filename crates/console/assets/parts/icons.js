@@ -23,6 +23,7 @@ const PATHS = {
   trash: "M3.5 5.5h13M8 5.5V3h4v2.5M5 5.5l.8 11.5h8.4L15 5.5",
   download: "M10 3v10M6 9l4 4 4-4M4 17h12",
   refresh: "M16.3 11a6.4 6.4 0 1 1-1.3-5l1.5 1.5M16.5 3.5v4h-4",
+  restore: "M3.7 11a6.4 6.4 0 1 0 1.3-5L3.5 7.5M3.5 3.5v4h4M10 7v3.3l2.2 1.4",
   pause: "M7 4.5v11M13 4.5v11",
   play: "M6 4l10 6-10 6z",
   lock: "M4.5 9h11v8h-11zM7 9V6a3 3 0 0 1 6 0v3",

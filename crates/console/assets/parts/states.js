@@ -1,11 +1,12 @@
 // What a view shows while it loads, when it has nothing to show, and when a request fails.
 
-import { ApiError, Code, hasCode } from "../client/http.js";
+import { contact } from "../client/contact.js";
+import { ApiError, Code, hasCode, isUnanswered } from "../client/http.js";
 import { identity } from "../client/identity.js";
 import { label } from "../lib/bytes.js";
 import { fill, h, patch } from "../lib/dom.js";
 import { poll } from "../lib/poll.js";
-import { button } from "./controls.js";
+import { button, sentence } from "./controls.js";
 import { icon } from "./icons.js";
 
 /** @import { Child } from "../lib/dom.js" */
@@ -27,8 +28,41 @@ export const notice = (tone, title, ...rest) =>
     h("div", {}, h("strong", {}, title), " ", ...rest),
   );
 
+export const NO_LEADER = {
+  title: "This member has no leader.",
+  advice:
+    "The cluster has lost its quorum, or this member is cut off from it. Start or reconnect the other members. " +
+    "If most are lost for good, follow the runbook “Recovering from quorum loss”.",
+};
+
+export const NO_SPACE = {
+  title: "The database is full.",
+  advice:
+    "It has reached its space quota, or a disk is full: `rusdctl doctor` says which. Reads and deletes still work. " +
+    "Delete keys and compact, or raise `--quota-backend-bytes` or free the disk. Then run `etcdctl alarm disarm`.",
+};
+
 /**
- * What went wrong, and what to do about it.
+ * By a part of the server's message. Without advice, the message has the remedy.
+ * @type {[part: string, explanation: {title: string, advice?: string}][]}
+ */
+const CAUSES = [
+  ["no leader", NO_LEADER],
+  ["database space exceeded", NO_SPACE],
+  ["quota exceeded for", { title: "The quota of a prefix is full." }],
+  ["rate limit exceeded for", { title: "A rate limit was reached." }],
+  ["too many requests", { title: "The member is at a limit.", advice: "Try again. `rusdctl doctor` names the limit." }],
+  [
+    "request is too large",
+    { title: "The request is too large.", advice: "Write less, or raise `--max-request-bytes`." },
+  ],
+  ["corrupt cluster", { title: "The members’ data differs.", advice: "Run `rusdctl doctor`, and follow its remedy." }],
+  ["has been compacted", { title: "That revision was compacted.", advice: "Choose a newer revision." }],
+  ["future revision", { title: "That revision does not exist yet.", advice: "Choose an older revision." }],
+];
+
+/**
+ * What went wrong, and what to do about it. Commands are between backticks.
  * @type {(error: unknown) => {title: string, advice: string}}
  */
 export function explain(error) {
@@ -36,7 +70,10 @@ export function explain(error) {
   /** @type {(title: string, advice: string) => {title: string, advice: string}} */
   const say = (title, advice) => ({ title, advice });
   if (!(error instanceof ApiError)) return say("Something went wrong.", message);
-  if (error.reason === "network") {
+  if (error.reason === "timeout" && identity.config.mode === "rusdctl") {
+    return say("The cluster does not answer.", "Check that rusdctl console and the members at its endpoints run.");
+  }
+  if (error.reason === "network" || error.reason === "timeout") {
     return identity.config.mode === "rusdctl"
       ? say("rusdctl does not answer.", "Check that rusdctl console is still running.")
       : say("This member does not answer.", "Check that it is running, or open the console of another member.");
@@ -51,25 +88,29 @@ export function explain(error) {
   if (error.code === Code.unimplemented) {
     return say("This needs rusd.", "The member that answered is etcd, or a version of rusd without this feature.");
   }
-  if (error.code === Code.unavailable) {
-    return say("The request could not be served.", `${message}. Check that most members run and can be reached.`);
+  const [, cause] = CAUSES.find(([part]) => message.includes(part)) ?? [];
+  if (cause) return say(cause.title, cause.advice ?? message);
+  if (isUnanswered(error)) {
+    // Without a leader, a request waits until it times out.
+    if (contact.problem?.message === "no leader") return NO_LEADER;
+    const advice =
+      "Check that most members run and can be reached. `rusdctl doctor` finds a lost quorum or a stalled disk.";
+    return say("The request could not be served.", `${message}. ${advice}`);
   }
-  if (message.includes("has been compacted")) return say("That revision was compacted.", "Choose a newer revision.");
-  if (message.includes("future revision")) return say("That revision does not exist yet.", "Choose an older revision.");
   return say("The request was refused.", message);
 }
 
 /** @param {unknown} error */
 export function errorNotice(error) {
   const { title, advice } = explain(error);
-  return notice("blocker", title, advice);
+  return notice("blocker", title, sentence(advice));
 }
 
 /** @type {(error: unknown, retry?: () => void) => HTMLElement} */
 export function failure(error, retry) {
   const { title, advice } = explain(error);
   const name = hasCode(error, Code.denied) ? "lock" : hasCode(error, Code.unimplemented) ? "info" : "warning";
-  const state = empty(name, title, advice, retry && button("Try again", retry));
+  const state = empty(name, title, sentence(advice), retry && button("Try again", retry));
   state.setAttribute("role", "alert");
   return state;
 }

@@ -1,20 +1,23 @@
 // Leases, with the time that each has left and its keys.
 
-import { call, Code, hasCode, mapCalls } from "../client/http.js";
-import { fromBase64, parseKey } from "../lib/bytes.js";
-import { h, patch } from "../lib/dom.js";
+import { call, Code, hasCode, mapCalls, write } from "../client/http.js";
+import { identity, mayChange } from "../client/identity.js";
+import { fromBase64, parseKey, shortKey } from "../lib/bytes.js";
+import { fill, h, patch } from "../lib/dom.js";
 import { counted, duration, hexId, integer } from "../lib/format.js";
-import { poll } from "../lib/poll.js";
+import { poll, successive } from "../lib/poll.js";
 import { go, href, positive } from "../lib/route.js";
-import { card, facts, input, keyLink, linkButton, meter, muted, pageHeader } from "../parts/controls.js";
+import { keySpan } from "../lib/spans.js";
+import { button, card, facts, input, keyLink, linkButton, meter, muted, pageHeader } from "../parts/controls.js";
+import { openDialog } from "../parts/dialog.js";
 import { icon } from "../parts/icons.js";
-import { empty, failure, loading } from "../parts/states.js";
+import { empty, failure, load, loading, notice, toast } from "../parts/states.js";
 import { table } from "../parts/table.js";
 
 /** @import { Bytes } from "../lib/bytes.js" */
 /** @import { Child } from "../lib/dom.js" */
 /** @import { Params } from "../lib/route.js" */
-/** @typedef {{signal: AbortSignal, lists: LongLists}} Reader */
+/** @typedef {{signal: AbortSignal, lists: LongLists, refresh: () => void}} Reader */
 /** @typedef {{id: string, granted: number, ends: number, keys: Bytes[]}} Lease `ends` is on the page's own clock. */
 
 const LEASES_PAGE = 25;
@@ -26,22 +29,37 @@ const LONG_LIST = 200;
 class LongLists {
   /** @type {Map<string, string[]>} */
   #lists = new Map();
-  #since = performance.now();
+  /** When the oldest list was read. */
+  #since = 0;
+
+  /** In seconds, or null if no list is kept. */
+  get age() {
+    return this.#lists.size ? (performance.now() - this.#since) / 1000 : null;
+  }
 
   /** @param {string} name */
   get(name) {
-    if (performance.now() - this.#since > 60_000) [this.#lists, this.#since] = [new Map(), performance.now()];
+    if (performance.now() - this.#since > 60_000) this.#lists.clear();
     return this.#lists.get(name);
   }
 
   /** @type {(name: string, list: string[]) => string[]} */
   keep(name, list) {
+    if (!this.#lists.size) this.#since = performance.now();
     if (list.length > LONG_LIST) this.#lists.set(name, list);
     return list;
   }
 }
 
-/** @type {(ID: string, reader: Reader) => Promise<Lease | null>} */
+/** @param {Reader} reader */
+const listAge = ({ lists: { age }, refresh }) =>
+  h(
+    "span",
+    { class: "aside" },
+    age !== null && [h("span", {}, `Listed ${duration(age)} ago`), button("Refresh", refresh, { icon: "refresh" })],
+  );
+
+/** @type {(ID: string, reader: Omit<Reader, "refresh">) => Promise<Lease | null>} */
 async function readLease(ID, { signal, lists }) {
   const known = lists.get(ID);
   const { TTL = "0", grantedTTL, keys = [] } = await call("lease/timetolive", { ID, keys: !known }, signal);
@@ -110,7 +128,55 @@ async function readList(params, reader) {
     ["Keys", ({ keys }) => integer(keys.length), "number"],
     ["First key", ({ keys }) => (keys.length ? keyLink(keys[0]) : muted("None")), "fill gap"],
   ];
-  return () => card(counted(ids.length, "lease"), null, table("Leases", columns, rows), pager());
+  return () => card(counted(ids.length, "lease"), listAge(reader), table("Leases", columns, rows), pager());
+}
+
+/** @param {Bytes[]} keys */
+function doomedKeys(keys) {
+  if (!keys.length) return h("p", {}, "It has no keys. Its owner can no longer renew it.");
+  const rest = keys.length - KEYS_PAGE;
+  const items = keys.slice(0, KEYS_PAGE).map((key) => h("li", {}, shortKey(key)));
+  return [
+    h("p", {}, "This deletes ", h("strong", {}, counted(keys.length, "key")), ":"),
+    h("ul", { class: "mono quoted", tabindex: 0, "aria-label": "Keys that will be deleted" }, items),
+    rest > 0 && muted(`The lease’s page lists the other ${integer(rest)}.`),
+  ];
+}
+
+/**
+ * etcd's API has no conditional revoke. So the keys are read again just before it, and a new one stops it.
+ * @type {(ID: string, signal: AbortSignal) => void}
+ */
+function confirmRevoke(ID, signal) {
+  const readKeys = async () => (await readLease(ID, { signal, lists: new LongLists() }))?.keys;
+  const preview = h("div", { class: "stack" });
+  /** @type {Set<Bytes>} */
+  let shown = new Set();
+  const body = [h("p", { class: "mono" }, hexId(ID)), preview];
+  const form = openDialog({ title: "Revoke this lease?", verb: "Revoke", danger: true, signal }, body, async () => {
+    const keys = await readKeys();
+    if (keys?.some((key) => !shown.has(key))) {
+      shown = new Set(keys);
+      fill(preview, doomedKeys(keys));
+      form.say(notice("blocker", "Conflict: keys were attached meanwhile.", "The lease was not revoked."));
+      return false;
+    }
+    const reply =
+      keys &&
+      (await write("lease/revoke", { ID }).catch((error) => {
+        if (!hasCode(error, Code.notFound)) throw error;
+      }));
+    toast(reply ? "Revoked." : "The lease had already ended.");
+    if (!signal.aborted) go("leases");
+    return true;
+  });
+  form.submit.disabled = true;
+  load(preview, signal, async () => {
+    const keys = await readKeys();
+    if (!keys) return h("p", {}, "This lease has already ended.");
+    [shown, form.submit.disabled] = [new Set(keys), false];
+    return doomedKeys(keys);
+  });
 }
 
 /** @type {(id: string, params: Params, reader: Reader) => Promise<() => Child>} */
@@ -119,13 +185,17 @@ async function readOne(id, params, reader) {
   const [, sign, digits] = /^(-?)([0-9a-f]{1,16})$/i.exec(id) ?? [];
   if (!digits)
     return () => empty("search", "That is not a lease ID.", "An ID has up to 16 hexadecimal digits.", back());
-  const lease = await readLease(String(BigInt.asIntN(64, BigInt(`0x${digits}`) * (sign ? -1n : 1n))), reader);
+  const ID = String(BigInt.asIntN(64, BigInt(`0x${digits}`) * (sign ? -1n : 1n)));
+  const lease = await readLease(ID, reader);
   if (!lease) return () => empty("lease", "This lease does not exist.", "It may have expired or been revoked.", back());
   const { shown, pager } = paginate(lease.keys, KEYS_PAGE, params);
+  const mayWrite = !identity.config.read_only && identity.writable.length > 0;
+  const mayRevoke = mayWrite && lease.keys.every((key) => mayChange(keySpan(key)));
+  const revoke = () => button("Revoke", () => confirmRevoke(ID, reader.signal), { icon: "trash", kind: "danger" });
   return () =>
     card(
       ["Lease ", h("span", { class: "mono" }, lease.id)],
-      back(),
+      [listAge(reader), back(), mayRevoke && revoke()],
       facts([
         ["Time left", countdown(lease)],
         ["Granted", duration(lease.granted)],
@@ -148,22 +218,28 @@ const denied = () =>
 /** @type {import("../shell.js").View} */
 export function leasesView(params, signal) {
   const body = h("div");
-  const reader = { signal, lists: new LongLists() };
+  const nextSignal = successive(signal);
   /** @type {() => Child} */
   let render = loading;
   const draw = () => patch(body, render());
+
+  /** Starts to read anew, without the lists that were kept. */
+  function refresh() {
+    const [reader, current] = [{ signal, lists: new LongLists(), refresh }, nextSignal()];
+    poll(current, REFRESH_MS, async () => {
+      let isDenied = false;
+      const next = await (params.id ? readOne(params.id, params, reader) : readList(params, reader)).catch((error) => {
+        isDenied = hasCode(error, Code.denied);
+        return isDenied ? denied : () => failure(error);
+      });
+      if (!current.aborted) render = next;
+      draw();
+      return !isDenied;
+    });
+  }
+
   poll(signal, 1000, draw);
-  poll(signal, REFRESH_MS, async () => {
-    let isDenied = false;
-    try {
-      render = await (params.id ? readOne(params.id, params, reader) : readList(params, reader));
-    } catch (error) {
-      isDenied = hasCode(error, Code.denied);
-      render = isDenied ? denied : () => failure(error);
-    }
-    draw();
-    return !isDenied;
-  });
+  refresh();
   const id = input({ type: "search", placeholder: "Find a lease by ID", "aria-label": "Find a lease by ID" });
   /** @param {SubmitEvent} event */
   const onsubmit = (event) => {

@@ -1,6 +1,6 @@
 // The forms that come before the console: the login, and the session of `rusdctl console`.
 
-import { ApiError, callOnce, Code, credentials, hasCode } from "../client/http.js";
+import { ApiError, callOnce, Code, credentials, hasCode, isUnanswered } from "../client/http.js";
 import { identity, loadUser } from "../client/identity.js";
 import { label } from "../lib/bytes.js";
 import { fill, h, patch } from "../lib/dom.js";
@@ -42,7 +42,7 @@ function refusal(error) {
   if (error instanceof ApiError && error.reason === "session") {
     return notice("blocker", "That URL does not work.", "Each URL works once. Use the newest one.");
   }
-  if (error instanceof ApiError && !error.reason && [Code.unavailable, Code.deadline].includes(error.code)) {
+  if (error instanceof ApiError && !error.reason && isUnanswered(error)) {
     const advice = `The error was “${label(error.message)}”. Try again when most members are running.`;
     return notice("blocker", "No quorum confirmed the login.", advice);
   }

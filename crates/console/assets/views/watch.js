@@ -1,7 +1,7 @@
 // Live watch: the changes under a prefix as they happen.
 
 import { identity, mayRead } from "../client/identity.js";
-import { follow } from "../client/watch.js";
+import { follow, Position } from "../client/watch.js";
 import { parseKey, shortKey, showKey } from "../lib/bytes.js";
 import { fill, h, patch } from "../lib/dom.js";
 import { EventLog, EVENTS_MAX } from "../lib/events.js";
@@ -15,10 +15,36 @@ import { table } from "../parts/table.js";
 
 /** @import { Bytes } from "../lib/bytes.js" */
 /** @import { Entry } from "../lib/events.js" */
+/**
+ * @typedef {object} Watch What outlasts the view.
+ * @property {EventLog} log
+ * @property {Position} position
+ * @property {HTMLElement} gap Says what was missed.
+ * @property {{entries: Entry[], received: number}} [frozen] What is shown during a pause.
+ */
 
+const WATCHES_KEPT = 4;
 const ROWS = 100;
 const REDRAW_MS = 500;
 const TONES = /** @type {const} */ ({ Create: "ok", Update: "info", Delete: "blocker" });
+
+/** @type {Map<Bytes, Watch>} By prefix, the most recent last. */
+const watches = new Map();
+
+/** The next user must not see these events. */
+export const forgetWatches = () => watches.clear();
+
+/**
+ * The watch of the prefix as it was left, or a new one.
+ * @param {Bytes} prefix
+ */
+function resume(prefix) {
+  const watch = watches.get(prefix) ?? { log: new EventLog(), position: new Position(), gap: h("div") };
+  watches.delete(prefix);
+  watches.set(prefix, watch);
+  if (watches.size > WATCHES_KEPT) watches.delete([...watches.keys()][0]);
+  return watch;
+}
 
 /**
  * A link to the value of the event, or to the value that it deleted.
@@ -52,33 +78,33 @@ function eventsCard(prefix, filterText, signal) {
     "aria-label": "Filter events",
     value: filterText,
   });
-  const [summary, gap, body] = [h("div", { class: "actions" }), h("div"), h("div")];
-  const pause = button("Pause", togglePause, { icon: "pause" });
-  let log = new EventLog();
-  /** @type {{entries: Entry[], received: number} | undefined} */
-  let frozen;
+  const watch = resume(prefix);
+  const [summary, body] = [h("div", { class: "actions" }), h("div")];
+  const pause = button("Pause", togglePause);
   let state = status("Connecting", "neutral");
   let isScheduled = false;
 
   function togglePause() {
-    frozen = frozen ? undefined : { entries: [...log.entries], received: log.received };
-    fill(pause, icon(frozen ? "play" : "pause"), frozen ? "Resume" : "Pause");
+    const { frozen, log } = watch;
+    watch.frozen = frozen ? undefined : { entries: [...log.entries], received: log.received };
     draw();
   }
 
   function clear() {
-    log = new EventLog();
-    frozen &&= { entries: [], received: 0 };
+    watch.log = new EventLog();
+    watch.frozen &&= { entries: [], received: 0 };
     draw();
   }
 
   function drawSummary() {
+    const { frozen, log } = watch;
     const total = frozen ? `${integer(log.received - frozen.received)} new` : counted(log.received, "event");
     patch(summary, frozen ? status("Paused", "neutral") : state.cloneNode(true), muted(total));
+    patch(pause, icon(frozen ? "play" : "pause"), frozen ? "Resume" : "Pause");
   }
 
   function draw() {
-    const { entries } = frozen ?? log;
+    const { entries } = watch.frozen ?? watch.log;
     const words = filter.value.toLowerCase().split(" ");
     const matching = entries.filter(({ type, name, preview }) => {
       const text = `${type} ${name} ${preview}`.toLowerCase();
@@ -99,12 +125,12 @@ function eventsCard(prefix, filterText, signal) {
   /** @type {import("../client/watch.js").Listener} */
   const listener = {
     events(events) {
-      log.add(events, Date.now());
+      watch.log.add(events, Date.now());
       if (isScheduled) return;
       isScheduled = true;
       setTimeout(() => {
         isScheduled = false;
-        (frozen ? drawSummary : draw)();
+        (watch.frozen ? drawSummary : draw)();
       }, REDRAW_MS);
     },
     connection(isConnected) {
@@ -113,9 +139,14 @@ function eventsCard(prefix, filterText, signal) {
     },
     compacted: (revision) =>
       fill(
-        gap,
+        watch.gap,
         notice("warning", "Events may have been missed.", `History before revision ${revision} was compacted.`),
       ),
+    restored(revision) {
+      const effect = `The earlier events were cleared. The watch has started anew, after revision ${revision}.`;
+      fill(watch.gap, notice("warning", "The cluster was restored or replaced.", effect));
+      clear();
+    },
   };
   filter.oninput = () => {
     remember("watch", { prefix, filter: parseKey(filter.value) || undefined });
@@ -130,15 +161,20 @@ function eventsCard(prefix, filterText, signal) {
     h("span", { class: "spacer" }),
     search,
     pause,
-    button("Clear", clear),
+    button("Clear", () => {
+      fill(watch.gap);
+      clear();
+    }),
   );
-  const element = h("section", { class: "card events" }, toolbar, gap, body);
-  follow(prefixSpan(prefix), listener, signal).catch((error) =>
+  const element = h("section", { class: "card events" }, toolbar, watch.gap, body);
+  follow(prefixSpan(prefix), watch.position, listener, signal).catch((error) => {
+    if (signal.aborted) return;
+    watches.delete(prefix);
     fill(
       element,
       failure(error, () => go("watch", { prefix })),
-    ),
-  );
+    );
+  });
   return element;
 }
 

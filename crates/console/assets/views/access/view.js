@@ -2,7 +2,7 @@
 
 import { call, mapCalls } from "../../client/http.js";
 import { identity } from "../../client/identity.js";
-import { label, shortKey } from "../../lib/bytes.js";
+import { shortKey, showName } from "../../lib/bytes.js";
 import { h } from "../../lib/dom.js";
 import { AFTER_ALL, fromRequest, prefixOf } from "../../lib/spans.js";
 import { badge, button, card, iconButton, muted, pageHeader } from "../../parts/controls.js";
@@ -32,7 +32,7 @@ function keysOf(permission) {
 }
 
 /** @param {{name: string}} named */
-const nameCell = ({ name }) => h("strong", { class: "clipped" }, label(name));
+const nameCell = ({ name }) => h("strong", {}, showName(name));
 
 /** @type {(users: User[], roles: string[], forms: Forms) => HTMLElement} */
 function usersCard(users, roles, forms) {
@@ -40,8 +40,9 @@ function usersCard(users, roles, forms) {
   const chips = ({ name, roles: held }) =>
     held.map((role) => {
       const revoke =
-        forms && iconButton("close", label(`Revoke ${role} from ${name}`), () => forms.revokeRole(name, role));
-      return h("span", { class: "chip" }, label(role), revoke);
+        forms &&
+        iconButton("close", `Revoke ${showName(role)} from ${showName(name)}`, () => forms.revokeRole(name, role));
+      return h("span", { class: "chip" }, showName(role), revoke);
     });
   /** @type {import("../../parts/table.js").Column<User>[]} */
   const columns = [
@@ -53,8 +54,9 @@ function usersCard(users, roles, forms) {
     const actions = ({ name, roles: held }) => {
       const others = [...new Set([...roles, "root"])].filter((role) => !held.includes(role));
       return [
-        others.length > 0 && iconButton("plus", `Grant a role to ${label(name)}`, () => forms.grantRole(name, others)),
-        iconButton("trash", `Delete user ${label(name)}`, () => forms.deleteUser(name)),
+        others.length > 0 &&
+          iconButton("plus", `Grant a role to ${showName(name)}`, () => forms.grantRole(name, others)),
+        iconButton("trash", `Delete user ${showName(name)}`, () => forms.deleteUser(name)),
       ];
     };
     columns.push(["Actions", actions, "number"]);
@@ -80,7 +82,7 @@ function rolesCard(roles, forms) {
         badge(ACCESS[permType], permType === "READ" ? "neutral" : "info"),
         h("span", { class: "mono" }, keys),
         muted(kind),
-        forms && iconButton("close", `Revoke ${keys} from ${label(name)}`, revoke),
+        forms && iconButton("close", `Revoke ${keys} from ${showName(name)}`, revoke),
       );
     });
     return lines.length ? lines : muted("None");
@@ -93,8 +95,9 @@ function rolesCard(roles, forms) {
   if (forms) {
     /** @param {Role} role */
     const actions = ({ name }) => [
-      name !== "root" && iconButton("plus", `Grant a permission to ${label(name)}`, () => forms.grantPermission(name)),
-      iconButton("trash", `Delete role ${label(name)}`, () => forms.deleteRole(name)),
+      name !== "root" &&
+        iconButton("plus", `Grant a permission to ${showName(name)}`, () => forms.grantPermission(name)),
+      iconButton("trash", `Delete role ${showName(name)}`, () => forms.deleteRole(name)),
     ];
     columns.push(["Actions", actions, "number"]);
   }
@@ -143,7 +146,7 @@ export function accessView(_, signal) {
   return {
     content: [
       pageHeader("Users and roles", description),
-      load(h("div", { class: "stack" }), signal, () => read(signal)),
+      load(h("div", { class: "stack access" }), signal, () => read(signal)),
     ],
   };
 }

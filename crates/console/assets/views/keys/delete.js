@@ -15,7 +15,7 @@ import { errorNotice, notice, toast } from "../../parts/states.js";
 export function confirmDeleteKey(key, seen, signal, deleted) {
   const body = h("p", { class: "mono quoted" }, shortKey(key));
   openDialog({ title: "Delete this key?", verb: "Delete", danger: true, signal }, body, async ({ say, submit }) => {
-    const { succeeded, current } = await deleteKey(key, seen, signal);
+    const { succeeded, current } = await deleteKey(key, seen);
     if (!succeeded && current) {
       seen = current;
       submit.textContent = "Delete anyway";
@@ -47,10 +47,13 @@ export function confirmDeletePrefix(prefix, signal, deleted) {
   }
 
   const form = openDialog({ title: "Delete this prefix?", verb: "Delete", danger: true, signal }, body, async () => {
-    const removed = await deletePrefix(prefix, revision, signal);
+    const removed = await deletePrefix(prefix, revision);
     if (removed === null) {
-      await count();
-      form.say(notice("blocker", "Conflict: keys were created since the count.", "Nothing was deleted."));
+      const problem = await count().catch(errorNotice);
+      form.say(
+        notice("blocker", "Conflict: keys were created since the count.", "Nothing was deleted."),
+        problem || null,
+      );
       return false;
     }
     toast(`Deleted ${counted(removed, "key")}.`);

@@ -3,7 +3,8 @@
 import { putKey } from "../../client/kv.js";
 import { fromBase64, fromHex, fromText, parseKey, shortKey, showKey, toHex, toText } from "../../lib/bytes.js";
 import { h } from "../../lib/dom.js";
-import { field, input, muted, segments } from "../../parts/controls.js";
+import { hexId } from "../../lib/format.js";
+import { field, input, segments } from "../../parts/controls.js";
 import { openDialog } from "../../parts/dialog.js";
 import { diffView } from "../../parts/diff.js";
 import { load, notice, toast } from "../../parts/states.js";
@@ -64,17 +65,26 @@ function showConflict({ say, submit }, seen, current, signal) {
 }
 
 /**
+ * What a put does to the lease of a key that the user saw as `seen`, and that is now `current`.
+ * @type {(seen: KeyValue | undefined, current: KeyValue | undefined) => string}
+ */
+function leaseEffect(seen, current) {
+  if (current?.lease)
+    return current.lease === seen?.lease
+      ? "The key keeps its lease."
+      : `The key now has the lease ${hexId(current.lease)}, and keeps it.`;
+  return seen?.lease ? "The key will have no lease, so it will not expire." : "";
+}
+
+/**
  * Without `seen`, creates a key whose name starts as `key`.
  * @param {{key: Bytes, seen?: KeyValue, signal: AbortSignal, saved: (key: Bytes) => void}} options
  */
 export function editKey({ key, seen, signal, saved }) {
   const name = input({ class: "mono", required: true, value: showKey(key) });
   const value = valueField(fromBase64(seen?.value), Boolean(seen));
-  const body = [
-    seen ? h("p", { class: "mono" }, shortKey(key)) : field("Key", name),
-    value.element,
-    seen?.lease && muted("The key keeps its lease."),
-  ];
+  const lease = h("p", { class: "muted", role: "status" }, leaseEffect(seen, seen));
+  const body = [seen ? h("p", { class: "mono" }, shortKey(key)) : field("Key", name), value.element, lease];
   const verb = seen ? "Save" : "Create";
   let expected = seen;
   const { say, submit } = openDialog(
@@ -83,13 +93,14 @@ export function editKey({ key, seen, signal, saved }) {
     async (form) => {
       const [target, bytes] = [seen ? key : parseKey(name.value), value.read()];
       if (bytes === null) return false;
-      const { succeeded, current } = await putKey(target, bytes, expected, signal);
+      const { succeeded, current } = await putKey(target, bytes, expected);
       if (succeeded) {
         toast(seen ? "Saved." : "Created.");
         saved(target);
       } else {
         showConflict(form, expected, current, signal);
         expected = current;
+        lease.textContent = leaseEffect(seen, current);
       }
       return succeeded;
     },
@@ -98,6 +109,7 @@ export function editKey({ key, seen, signal, saved }) {
   // A conflict was about the old name.
   name.oninput = () => {
     expected = undefined;
+    lease.textContent = "";
     Object.assign(submit, { textContent: verb, className: "button primary" });
     say();
   };

@@ -1,6 +1,6 @@
 // The versions of a key, and the difference between any two.
 
-import { getKey, olderVersions } from "../../client/kv.js";
+import { getVersion, olderVersions } from "../../client/history.js";
 import { fill, h } from "../../lib/dom.js";
 
 import { successive } from "../../lib/poll.js";
@@ -9,25 +9,30 @@ import { button, muted } from "../../parts/controls.js";
 import { diffView } from "../../parts/diff.js";
 import { empty, errorNotice, load } from "../../parts/states.js";
 import { table } from "../../parts/table.js";
+import { deletionsLink } from "./deleted.js";
+import { restoreButton } from "./restore.js";
 
 /** @import { KeyValue } from "../../client/types.js" */
 /** @import { Bytes } from "../../lib/bytes.js" */
+/** @import { Pane } from "./view.js" */
 /** @typedef {{from?: string, to: string}} Choice */
 
 const PAGE = 20;
 const ENDS = { created: "The key was created here.", compacted: "Older versions were compacted." };
 
-/** @type {(key: Bytes, choice: Choice, signal: AbortSignal) => Promise<HTMLElement[]>} */
-async function comparison(key, { from, to }, signal) {
+/** @type {(key: Bytes, choice: Choice, pane: Pane, signal: AbortSignal) => Promise<HTMLElement[]>} */
+async function comparison(key, { from, to }, pane, signal) {
   if (!from)
     return [empty("lease", "There is only one version.", "A difference appears when the key is written again.")];
-  const [older, newer] = await Promise.all([getKey(key, signal, from), getKey(key, signal, to)]);
+  const [older, newer] = await Promise.all([getVersion(key, from, signal), getVersion(key, to, signal)]);
   if (!newer) return [empty("search", `The key did not exist at revision ${to}.`, "Choose a version from the list.")];
-  return [h("h3", {}, `Revision ${from} → ${to}`), await diffView(older, newer, signal)];
+  const restore = older && restoreButton(`Restore revision ${from}`, key, from, pane);
+  return [h("header", {}, h("h3", {}, `Revision ${from} → ${to}`), restore), await diffView(older, newer, signal)];
 }
 
-/** @type {(key: Bytes, newest: KeyValue, pane: import("./view.js").Pane) => Promise<HTMLElement>} */
-export async function historyView(key, newest, { params, signal, link }) {
+/** @type {(key: Bytes, newest: KeyValue, pane: Pane) => Promise<HTMLElement>} */
+export async function historyView(key, newest, pane) {
+  const { params, signal, link } = pane;
   const first = await olderVersions(key, newest, PAGE - 1, signal);
   const versions = [newest, ...first.versions];
   /** @type {Choice} */
@@ -41,7 +46,7 @@ export async function historyView(key, newest, { params, signal, link }) {
 
   function compare() {
     const current = nextSignal();
-    load(difference, current, () => comparison(key, choice, current));
+    load(difference, current, () => comparison(key, choice, pane, current));
   }
 
   /** @param {"from" | "to"} side */
@@ -80,7 +85,8 @@ export async function historyView(key, newest, { params, signal, link }) {
       ],
       versions,
     );
-    const footer = h("footer", { class: "more" }, end === "limit" ? button("Show older", older) : ENDS[end]);
+    const last = end === "limit" ? button("Show older", older) : ENDS[end];
+    const footer = h("footer", { class: "more" }, last, end === "created" && deletionsLink(key, pane));
     fill(list, rows, error !== undefined && errorNotice(error), footer);
   }
 

@@ -1,8 +1,8 @@
 // The pane of one key: its metadata, and its value or history.
 
+import { getVersion } from "../../client/history.js";
 import { call } from "../../client/http.js";
 import { mayChange } from "../../client/identity.js";
-import { getKey } from "../../client/kv.js";
 import { fromBase64, label, toText } from "../../lib/bytes.js";
 import { h } from "../../lib/dom.js";
 import { maybeSecret } from "../../lib/events.js";
@@ -13,16 +13,19 @@ import { badge, button, facts, input, pathLinks } from "../../parts/controls.js"
 import { empty, explain, notice } from "../../parts/states.js";
 import { concealed, valueView } from "../../parts/value.js";
 import { confirmDeleteKey } from "./delete.js";
+import { deletionsLink } from "./deleted.js";
 import { editKey } from "./editor.js";
 import { historyView } from "./history.js";
 import { leaseLink } from "./prefix.js";
+import { restoreButton } from "./restore.js";
 
 /** @import { Decoded, KeyValue } from "../../client/types.js" */
 /** @import { Bytes } from "../../lib/bytes.js" */
 /** @import { Pane } from "./view.js" */
 
 /** @type {(key: Bytes, pane: Pane) => HTMLElement} */
-function missing(key, { link, params }) {
+function missing(key, pane) {
+  const { link, params } = pane;
   const revision = input({ inputmode: "numeric", pattern: "[1-9][0-9]*", required: true, "aria-label": "Revision" });
   revision.placeholder = "Revision";
   /** @param {SubmitEvent} event */
@@ -35,6 +38,7 @@ function missing(key, { link, params }) {
     positive(params.rev) ? `This key did not exist at revision ${params.rev}.` : "This key does not exist.",
     "If it was deleted, you can read it at an earlier revision until that is compacted.",
     h("form", { class: "actions", onsubmit }, revision, h("button", { class: "button" }, "Read")),
+    deletionsLink(key, pane),
   );
 }
 
@@ -83,15 +87,17 @@ export async function keyPane(key, pane) {
   const { params, signal, link } = pane;
   const rev = positive(params.rev);
   const title = h("h2", { class: "path mono" }, pathLinks("keys", key));
-  const kv = await getKey(key, signal, rev);
+  const kv = await getVersion(key, rev, signal);
   if (!kv) return [h("header", {}, title), missing(key, pane)];
 
   const decoded = await decode(key, kv, signal);
   const isHistory = params.tab === "history";
   const value = () => valueView(key, fromBase64(kv.value), decoded);
-  const mayEdit = !rev && mayChange(keySpan(key));
+  const buttons = rev
+    ? restoreButton("Restore this version", key, rev, pane)
+    : mayChange(keySpan(key)) && actions(key, kv, decoded, pane);
   return [
-    h("header", {}, h("div", {}, title, objectLine(decoded)), mayEdit && actions(key, kv, decoded, pane)),
+    h("header", {}, h("div", {}, title, objectLine(decoded)), buttons),
     rev && notice("info", `This is the key as of revision ${rev}.`, h("a", { href: link({ key }) }, "Show the newest")),
     facts([
       ["Version", integer(kv.version)],

@@ -77,6 +77,7 @@ export async function prefixPane(prefix, pane) {
       { class: "actions" },
       identity.isRoot && linkButton("Usage", href("usage", { prefix }), "usage"),
       mayRead(span) && linkButton("Watch", href("watch", { prefix }), "watch"),
+      mayRead(span) && linkButton("Deleted keys", link({ prefix, tab: "deleted" }), "restore"),
       prefix && count > 0 && mayChange(span) && button("Delete prefix", remove, { icon: "trash", kind: "danger" }),
     ),
   );

@@ -8,6 +8,7 @@ import { go, href } from "../../lib/route.js";
 import { button, iconButton, input, pageHeader } from "../../parts/controls.js";
 import { icon } from "../../parts/icons.js";
 import { load } from "../../parts/states.js";
+import { deletedPane } from "./deleted.js";
 import { editKey } from "./editor.js";
 import { keyPane } from "./key.js";
 import { prefixPane } from "./prefix.js";
@@ -35,6 +36,7 @@ export function keysView(initial, signal) {
 
   /** @param {Params} target */
   function changed(target) {
+    if (signal.aborted) return;
     isStale = true;
     go("keys", { q: params.q, ...target });
   }
@@ -51,7 +53,8 @@ export function keysView(initial, signal) {
     const pane = { params, signal: nextSignal(), changed, link: (target) => href("keys", { q: params.q, ...target }) };
     // The link that was followed is about to disappear, and the keyboard should continue from here.
     if (detail.contains(document.activeElement)) detail.focus({ preventScroll: true });
-    load(detail, pane.signal, () => (key ? keyPane(key, pane) : prefixPane(prefix ?? q, pane)));
+    const ofPrefix = params.tab === "deleted" ? deletedPane : prefixPane;
+    load(detail, pane.signal, () => (key ? keyPane(key, pane) : ofPrefix(prefix ?? q, pane)));
   }
 
   /** @param {SubmitEvent} event */

@@ -3,6 +3,7 @@
 import { call, Code, hasCode } from "../../client/http.js";
 import { identity } from "../../client/identity.js";
 import { hexId } from "../../lib/format.js";
+import { NO_LEADER, NO_SPACE } from "../../parts/states.js";
 import { withVersions } from "./versions.js";
 
 /** @import { Finding, Member, Report, Status } from "../../client/types.js" */
@@ -31,11 +32,11 @@ async function readAsUser(signal) {
     level: "blocker",
     check: "alarms",
     message: `Member ${hexId(memberID)} has raised the alarm ${alarm}.`,
-    remedy: "Ask an administrator to run rusdctl doctor.",
+    remedy:
+      alarm === "NOSPACE" ? `${NO_SPACE.title} ${NO_SPACE.advice}` : "Ask an administrator to run rusdctl doctor.",
   }));
   if (!status.leader) {
-    const remedy = "Check that most members are running.";
-    findings.push({ level: "blocker", check: "quorum", message: "This member has no leader.", remedy });
+    findings.push({ level: "blocker", check: "quorum", message: NO_LEADER.title, remedy: NO_LEADER.advice });
   }
   const relaying = status.errors?.find((error) => error.startsWith("relaying: "));
   if (relaying) {

@@ -1,12 +1,13 @@
 // The overview: whether the cluster is healthy, and if not, why.
 
+import { contact, onContactChange } from "../../client/contact.js";
 import { call } from "../../client/http.js";
 import { identity } from "../../client/identity.js";
 import { label } from "../../lib/bytes.js";
 import { h, patch } from "../../lib/dom.js";
 import { clock, duration, integer } from "../../lib/format.js";
-import { poll } from "../../lib/poll.js";
-import { button, card, facts, muted, pageHeader } from "../../parts/controls.js";
+import { poll, successive } from "../../lib/poll.js";
+import { button, card, facts, muted, pageHeader, sentence } from "../../parts/controls.js";
 import { icon } from "../../parts/icons.js";
 import { explain, loading } from "../../parts/states.js";
 import { chartsSection } from "./charts.js";
@@ -39,15 +40,6 @@ const groupBy = (findings, name) =>
   [...new Set(findings.map(name))].map((group) => findings.filter((finding) => name(finding) === group));
 
 /**
- * A sentence of `doctor`, which puts commands between backticks.
- * @param {string} text
- */
-const sentence = (text) =>
-  label(text)
-    .split("`")
-    .map((part, i) => (i % 2 ? h("code", {}, part) : part));
-
-/**
  * Findings that differ only in their message, such as one for each member, share an entry.
  * @param {Finding[]} findings
  */
@@ -66,7 +58,7 @@ function findingList(findings) {
 
 /** @type {(state: ReturnType<typeof verdict>, figures: Child, problems: Finding[]) => HTMLElement} */
 function banner({ tone, title, summary }, figures, problems) {
-  const text = h("div", { role: "status" }, h("h2", {}, title), h("p", {}, summary));
+  const text = h("div", { role: "status" }, h("h2", {}, title), h("p", {}, sentence(summary)));
   const headline = h("div", { class: `headline ${tone}` }, h("span", { class: "emblem" }, icon(tone)), text);
   return h("section", { class: "card verdict" }, h("div", {}, headline, figures), findingList(problems));
 }
@@ -112,9 +104,9 @@ export function overviewView({ period }, signal) {
   const bottom = h("div", { class: "stack" });
   /**
    * @type {{cluster?: Cluster, readAt: number, error?: unknown, sample?: Sample, data?: Finding[],
-   *   isComparing?: boolean, known?: Cluster}}
+   *   isComparing?: boolean, isReading?: boolean, known?: Cluster}}
    */
-  const state = { readAt: 0 };
+  const state = { readAt: 0, error: contact.problem };
 
   async function compare() {
     if (state.isComparing) return;
@@ -130,7 +122,8 @@ export function overviewView({ period }, signal) {
     const stale = () => known && card("Members", `as of ${clock(state.readAt)}`, membersTable(known.members.map(past)));
     if (error) {
       const { title, advice } = explain(error);
-      patch(top, banner({ tone: "blocker", title: title.replace(/\.$/, ""), summary: advice }, null, []), stale());
+      const summary = `${advice} The state of the cluster is unknown.`;
+      patch(top, banner({ tone: "blocker", title: title.replace(/\.$/, ""), summary }, null, []), stale());
       return patch(bottom);
     }
     if (!cluster) return;
@@ -152,22 +145,33 @@ export function overviewView({ period }, signal) {
   // During a failure, the reader is waiting for the next change.
   const isFailing = () =>
     state.error ||
+    contact.problem ||
     !state.cluster?.members.length ||
     state.cluster.members.some(({ health = "" }) => ["unhealthy", "unreachable", "relaying"].includes(health));
-  poll(
-    signal,
-    () => (isFailing() ? 2000 : 10_000),
-    async () => {
-      try {
-        const cluster = await readCluster(signal);
-        Object.assign(state, { cluster, error: undefined });
-        if (cluster.members.length) Object.assign(state, { known: cluster, readAt: Date.now() });
-      } catch (error) {
-        state.error = error;
-      }
-      draw();
-    },
-  );
+
+  async function read() {
+    state.isReading = true;
+    try {
+      const cluster = await readCluster(signal);
+      Object.assign(state, { cluster, error: undefined });
+      if (cluster.members.length) Object.assign(state, { known: cluster, readAt: Date.now() });
+    } catch (error) {
+      state.error = error;
+    }
+    state.isReading = false;
+    draw();
+  }
+
+  const nextSignal = successive(signal);
+  const keepReading = () => poll(nextSignal(), () => (isFailing() ? 2000 : 10_000), read);
+  draw();
+  keepReading();
+  // A read of a frozen member fails much later.
+  onContactChange(signal, () => {
+    state.error = contact.problem ?? state.error;
+    draw();
+    if (!state.isReading) keepReading();
+  });
   const charts =
     identity.isRoot &&
     chartsSection(period, signal, (sample) => {

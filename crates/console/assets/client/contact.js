@@ -1,0 +1,55 @@
+// Checks that the member still answers and has a leader. Without that, what a view shows may be out of date.
+
+import { poll, sleep, untilVisible } from "../lib/poll.js";
+import { ApiError, callOnce, isUnanswered } from "./http.js";
+import { identity } from "./identity.js";
+
+/** Their sum is the longest that a frozen member goes unnoticed. */
+const INTERVAL_MS = 3000;
+const TIMEOUT_MS = 5000;
+
+const changes = new EventTarget();
+
+/** @type {{problem?: ApiError, since: number}} `since` is the time of the last check without a problem. */
+export const contact = { since: 0 };
+
+/** @type {(signal: AbortSignal, listener: () => void) => void} */
+export const onContactChange = (signal, listener) => changes.addEventListener("change", listener, { signal });
+
+/**
+ * `member` is the one that rusdctl uses. It changes when that member fails.
+ * @type {(signal: AbortSignal) => Promise<{problem?: ApiError, member?: string}>}
+ */
+async function check(signal) {
+  const options = { signal, timeout: TIMEOUT_MS };
+  const noLeader = { problem: new ApiError({ message: "no leader" }) };
+  try {
+    if (identity.config.mode === "server")
+      return (await callOnce("api/leader", {}, options)).has_leader ? {} : noLeader;
+    const { leader, header } = await callOnce("maintenance/status", {}, options);
+    return leader ? { member: header.member_id } : noLeader;
+  } catch (error) {
+    // A refusal is an answer.
+    return error instanceof ApiError && isUnanswered(error) ? { problem: error } : {};
+  }
+}
+
+/**
+ * Runs until the signal aborts. The first check waits, so that it does not delay the first view.
+ * @param {AbortSignal} signal
+ */
+export async function keepContact(signal) {
+  Object.assign(contact, { problem: undefined, since: Date.now() });
+  await sleep(INTERVAL_MS, signal);
+  await untilVisible(signal);
+  /** @type {string | undefined} */
+  let used;
+  await poll(signal, INTERVAL_MS, async () => {
+    const { problem, member } = await check(signal);
+    if (signal.aborted) return;
+    const hasChanged = problem?.message !== contact.problem?.message || (used && member !== used);
+    used = member;
+    Object.assign(contact, { problem, since: problem ? contact.since : Date.now() });
+    if (hasChanged) changes.dispatchEvent(new Event("change"));
+  });
+}

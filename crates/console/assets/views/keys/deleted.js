@@ -1,0 +1,85 @@
+// The pane of the keys that were recently deleted under a prefix.
+
+import { findDeletions } from "../../client/history.js";
+import { mapCalls } from "../../client/http.js";
+import { mayRead } from "../../client/identity.js";
+import { getKey } from "../../client/kv.js";
+import { h } from "../../lib/dom.js";
+import { counted, integer } from "../../lib/format.js";
+import { positive } from "../../lib/route.js";
+import { prefixSpan } from "../../lib/spans.js";
+import { badge, keyLink, linkButton, pathLinks, sentence } from "../../parts/controls.js";
+import { empty, notice } from "../../parts/states.js";
+import { table } from "../../parts/table.js";
+import { restoreButton } from "./restore.js";
+
+/** @import { Deletion, Search } from "../../client/history.js" */
+/** @import { Bytes } from "../../lib/bytes.js" */
+/** @import { Pane } from "./view.js" */
+
+/** The revisions of the first search. Each further one has ten times as many. */
+const DEPTH = 10_000n;
+const ENDS = { start: "That is all of the history.", compacted: "Older history was compacted." };
+
+/** @type {(key: Bytes, pane: Pane) => HTMLElement | false} */
+export const deletionsLink = (key, { link }) =>
+  mayRead(prefixSpan(key)) && h("a", { href: link({ prefix: key, tab: "deleted" }) }, "Find deleted versions");
+
+/** @type {(prefix: Bytes, deletions: Deletion[], pane: Pane) => Promise<HTMLElement>} */
+async function deletionTable(prefix, deletions, pane) {
+  const rows = await mapCalls(deletions, async ({ key, revision }) => ({
+    key,
+    revision,
+    rev: String(BigInt(revision) - 1n),
+    exists: Boolean(await getKey(key, pane.signal, undefined, true)),
+  }));
+  const folder = prefix.lastIndexOf("/") + 1;
+  return table(
+    "Deleted keys",
+    [
+      [
+        "Key",
+        ({ key, rev, exists }) => [
+          keyLink(key.slice(folder) || key, pane.link({ key, rev })),
+          exists && badge("Exists again"),
+        ],
+        "fill",
+      ],
+      ["Deleted at", ({ revision }) => revision, "number"],
+      ["Actions", ({ key, rev }) => restoreButton("Restore", key, rev, pane), "number"],
+    ],
+    rows.reverse(),
+  );
+}
+
+/** @param {Search} search */
+function limits({ deletions, count, end }) {
+  const longer = "Choose a longer prefix";
+  if (end === "time") {
+    return notice("warning", "The search ran out of time.", `Newer deletions may be missing. ${longer}.`);
+  }
+  const advice = `${longer} to see the others. \`rusdctl rollback\` restores a whole prefix.`;
+  return (
+    count > deletions.length && notice("info", `Showing the newest ${integer(deletions.length)}.`, sentence(advice))
+  );
+}
+
+/** @type {(prefix: Bytes, pane: Pane) => Promise<import("../../lib/dom.js").Child>} */
+export async function deletedPane(prefix, pane) {
+  const { params, signal, link } = pane;
+  const depth = BigInt(positive(params.depth) ?? DEPTH);
+  const search = await findDeletions(prefixSpan(prefix), depth, signal);
+  const { deletions, count, from, to, end } = search;
+  const title = prefix ? h("h2", { class: "path mono" }, pathLinks("keys", prefix)) : h("h2", {}, "All keys");
+  const summary = counted(count, "deletion") + (from <= to && end !== "time" ? ` in revisions ${from} to ${to}` : "");
+  const further = link({ prefix, tab: "deleted", depth: String(depth * 10n) });
+  return [
+    h("header", {}, h("div", {}, title, h("p", {}, summary)), linkButton("Current keys", link({ prefix }), "key")),
+    limits(search),
+    count
+      ? h("div", { class: "deletions" }, await deletionTable(prefix, deletions, pane))
+      : empty("restore", "No deleted keys were found.", "A deleted key can be restored until history is compacted."),
+    end !== "time" &&
+      h("footer", { class: "more" }, end === "depth" ? linkButton("Search further back", further) : ENDS[end]),
+  ];
+}

@@ -1,0 +1,111 @@
+// Open pages while their member freezes, loses its quorum, or comes back from a restore.
+
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { rmSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { after, before, test } from "node:test";
+import { promisify } from "node:util";
+import { click, launch, row, see, setHidden, visit, withPage } from "./support/browser.js";
+import { nextAddress, RUSD, scratch, startCluster, until } from "./support/servers.js";
+
+let browser;
+before(async () => (browser = await launch()));
+after(() => browser?.close());
+
+const rusdutl = (...args) => promisify(execFile)(join(dirname(RUSD), "rusdutl"), args);
+
+test("a watch says that the cluster was restored, even if the revision has passed it again", async (t) => {
+  const { url, client, settings, start, stop } = await startCluster();
+  t.after(stop);
+  const restart = async (step) => {
+    await stop();
+    await step();
+    start();
+    await until("the restart", () => client.count("/"));
+  };
+  const snapshot = join(scratch, "snapshot.db");
+  const names = ["name", "data-dir", "initial-cluster", "initial-advertise-peer-urls"];
+  const restore = () => {
+    rmSync(settings["data-dir"], { recursive: true });
+    return rusdutl(
+      "snapshot",
+      "restore",
+      snapshot,
+      "--bump-revision=0",
+      ...names.map((it) => `--${it}=${settings[it]}`),
+    );
+  };
+  await client.put("/saved", "v");
+  await withPage(browser, { url: `${url}/ui/#/watch`, refused: [/^ERR_/, /^503 /] }, async (page) => {
+    await see(page, /^Live$/);
+    await restart(() => rusdutl("snapshot", "export", settings["data-dir"], snapshot));
+    for (const key of ["/lost/1", "/lost/2"]) await client.put(key, "v");
+    await row(page, "/lost/2").waitFor();
+    assert.equal(await page.getByText("was restored").count(), 0);
+
+    await restart(restore);
+    await see(page, /The cluster was restored.*after revision 2\./);
+    await client.put("/later", "v");
+    await row(page, "/later").waitFor();
+    assert.equal(await page.locator("tbody tr").count(), 1);
+
+    // The same ID and term, and a higher revision.
+    await setHidden(page, true);
+    await restart(restore);
+    for (const key of ["/unseen/1", "/unseen/2"]) await client.put(key, "v");
+    await setHidden(page, false);
+    await see(page, /The cluster was restored.*after revision 4\./);
+  });
+});
+
+test("a frozen member is unknown within 10 s of the page's clock, in every view", async (t) => {
+  const { url, members, stop } = await startCluster();
+  t.after(stop);
+  const { pid } = members[0].process;
+  const prepare = (page) => page.clock.pauseAt(Date.now() + 3_600_000);
+  const freeze = async (page) => {
+    process.kill(pid, "SIGSTOP");
+    for (let second = 0; second < 10; second++) await page.clock.runFor(1000);
+  };
+  const thaw = async (page, text) => {
+    process.kill(pid, "SIGCONT");
+    await page.clock.resume();
+    await see(page, text);
+  };
+  await withPage(browser, { url: `${url}/ui/`, prepare }, async (page) => {
+    await see(page, "The cluster is healthy");
+    await freeze(page);
+    await see(page.locator(".verdict"), "The state of the cluster is unknown.");
+    await see(row(page, "solo"), "Unknown");
+    await thaw(page, "The cluster is healthy");
+  });
+  await withPage(browser, { url: `${url}/ui/#/watch`, prepare }, async (page) => {
+    await see(page, /^Live$/);
+    await freeze(page);
+    await see(page, "Reconnecting");
+    await see(page, /This member does not answer\..*this page may be out of date/);
+    await thaw(page, /^Live$/);
+    await page.getByText("out of date").waitFor({ state: "detached" });
+  });
+});
+
+test("a lost quorum is named with its remedy, above the view and in a failed write", async (t) => {
+  const { url, client, stop } = await startCluster({ flags: ["--strict-reconfig-check=false"] });
+  t.after(stop);
+  const remedy = /This member has no leader\..*lost its quorum.*Start or reconnect the other members/;
+  await withPage(browser, { url: `${url}/ui/#/keys`, refused: [/^50[34] /] }, async (page) => {
+    await see(page, "No keys are here.");
+    await client.call("cluster/member/add", { peerURLs: [`http://${nextAddress()}:23800`] });
+    await see(page, remedy);
+    // This is what the member answers after 7 s.
+    const json = { code: 14, message: "etcdserver: request timed out" };
+    await page.route("**/v3/kv/txn", (route) => route.fulfill({ status: 503, json }));
+    await click(page, "New key");
+    await page.keyboard.type("k\n");
+    await see(page.getByRole("dialog"), remedy);
+    await click(page, "Close");
+    await visit(page, "#/overview");
+    await see(page.locator(".verdict"), "quorum");
+  });
+});
