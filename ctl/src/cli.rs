@@ -132,6 +132,7 @@ pub fn command() -> Command {
             crate::rollback::command(),
             crate::usage::command(),
             crate::top::command(),
+            crate::clients::command(),
             crate::policy::quota::command(),
             crate::policy::limit::command(),
             crate::chart::command(),

@@ -4,7 +4,7 @@ mod endpoints;
 mod kv;
 mod watch;
 
-pub use endpoints::{Contact, Given, MEMBERS_MAX, URLS_MAX};
+pub use endpoints::{Contact, Given, MEMBERS_MAX, URLS_MAX, member_name};
 pub use kv::is_too_large;
 pub use watch::{Event, Watch, decode_event};
 

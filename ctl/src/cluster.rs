@@ -125,12 +125,7 @@ impl<'a> Cluster<'a> {
 
     /// Records a response. The channel reconnects by itself, so another cluster may have sent it.
     pub fn observe(&mut self, read: &RangeRequest, header: ResponseHeader) -> Result<()> {
-        let probe = || RangeRequest {
-            key: crate::scan::first_key(&read.key),
-            serializable: read.serializable,
-            count_only: true,
-            ..RangeRequest::default()
-        };
+        let probe = || crate::scan::probe(&read.key, read.serializable);
         let (_, seen) = self.last_read.get_or_insert_with(|| (probe(), header));
         seen.revision = seen.revision.max(header.revision);
         check_id(header.cluster_id, seen.cluster_id)

@@ -17,6 +17,7 @@ mod bench;
 mod chart;
 mod cli;
 mod client;
+mod clients;
 mod cluster;
 mod console;
 mod doctor;
@@ -112,6 +113,7 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
         Some(("rollback", args)) => (output, status) = rollback::run(args)?,
         Some(("usage", args)) => output = usage::run(&cli::Settings::of(args)?, args)?,
         Some(("top", args)) => (output, status) = top::run(&cli::Settings::of(args)?, args)?,
+        Some(("clients", args)) => (output, status) = block_on(clients::run(args))?,
         Some(("quota", args)) => {
             output = block_on(policy::quota::run(&cli::Settings::of(args)?, args))?.into()
         }

@@ -60,13 +60,19 @@ pub fn first_key(prefix: &Bytes) -> Bytes {
     prefix.clone().max(Bytes::from_static(b"\0"))
 }
 
-/// The revision and the cluster ID. It reads inside the prefix, because the user may have no other permission.
-pub fn current(cluster: &mut Cluster, prefix: &Bytes) -> Result<pb::ResponseHeader> {
-    let request = pb::RangeRequest {
+/// A cheap read for its header. It reads inside the prefix, because the user may have no other permission.
+pub fn probe(prefix: &Bytes, serializable: bool) -> pb::RangeRequest {
+    pb::RangeRequest {
         key: first_key(prefix),
+        serializable,
         count_only: true,
         ..pb::RangeRequest::default()
-    };
+    }
+}
+
+/// The revision and the cluster ID.
+pub fn current(cluster: &mut Cluster, prefix: &Bytes) -> Result<pb::ResponseHeader> {
+    let request = probe(prefix, false);
     let response = cluster.retry(async |client, to| client.range(to, request.clone()).await);
     let response =
         response.map_err(|error| format!("cannot read {}: {error}", text::key_text(prefix)))?;

@@ -11,10 +11,17 @@ use std::str::FromStr;
 impl Incarnation {
     /// The upper half of the mark of the first build that admits processes by the log. Its last byte is a level.
     pub const ADMISSION_MARK: u64 = 0x706f_6c04 << 32;
+    /// The same for the first build that enforces rate limits by address. This build starts with it.
+    pub const ADDRESS_LIMITS_MARK: u64 = 0x706f_6c05 << 32;
 
     /// Whether this is a start of that build or a later one.
     pub fn knows_admission(self) -> bool {
         self.mark >> 40 == Self::ADMISSION_MARK >> 40 && self.mark >= Self::ADMISSION_MARK
+    }
+
+    /// Whether this is a start of a build that enforces rate limits by address.
+    pub fn knows_address_limits(self) -> bool {
+        self.knows_admission() && self.mark >= Self::ADDRESS_LIMITS_MARK
     }
 
     /// Whether a member of this incarnation does not have the data of one that the cluster knows.

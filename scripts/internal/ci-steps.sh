@@ -98,7 +98,7 @@ test_upgrade_from_last_release() {
     cargo test --workspace --locked --test cluster -- --include-ignored a_name_is_open_only_while a_removed_voter_stays
     go -C tests/go test ./operations -vet=off -count=1 -run TestRunbooks/members
     go -C tests/go test ./differential -short -vet=off -count=1 -run TestASignOutEndsOneToken/the_last_release
-    go -C tests/go test ./membership ./disk -short -vet=off -count=1 -run BesideTheLastRelease
+    go -C tests/go test ./membership ./disk ./ctl -short -vet=off -count=1 -run BesideTheLastRelease
 }
 
 # Usage: test_helm [FLAG OF GO TEST...]

@@ -4,7 +4,7 @@ use super::bind::{Bound, Listeners, announce};
 use super::dispatch::{App, Hop, PeerApp};
 use super::limits::{extra_connections, peer_connection_limit, reserve_connections};
 use crate::node::{Membership, StartGate};
-use rusd_api::Peer;
+use rusd_api::{ConnectionTable, Peer};
 use rusd_net::listen::guests::Guests;
 use rusd_net::listen::memory::Memory;
 use rusd_net::listen::reserve::{Probes, Reserve};
@@ -33,6 +33,7 @@ pub(super) struct Server {
     memory: Arc<Memory>,
     /// For probes, while clients hold all calls or all memory for responses.
     probe_memory: Arc<Memory>,
+    pub(super) table: Arc<ConnectionTable>,
     client_reserve: Arc<Reserve>,
     metrics_reserve: Arc<Reserve>,
     served: JoinSet<()>,
@@ -62,6 +63,7 @@ impl Server {
             client_reserve: reserve(Probes::ByRequest),
             metrics_reserve: reserve(Probes::All),
             probe_memory: memory(),
+            table: Arc::default(),
             options,
             clients,
             memory: memory(),
@@ -96,6 +98,7 @@ impl Server {
         http: Option<Http>,
     ) -> impl Fn(Arc<Peer>, Hop) -> App + use<> {
         let (memory, probe_memory) = (self.memory.clone(), self.probe_memory.clone());
+        let table = self.table.clone();
         move |peer, hop| {
             let share = memory.share();
             let grpc = grpc.as_ref().and_then(|it| it.get().cloned());
@@ -109,6 +112,7 @@ impl Server {
                 share,
                 probe_memory: probe_memory.clone(),
                 hop,
+                table: table.clone(),
             }
         }
     }

@@ -7,6 +7,7 @@ use http::{HeaderValue, Request, Response};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Either};
 use hyper::body::Incoming;
+use rusd_api::ConnectionTable;
 use rusd_messages::Overload;
 use rusd_net::listen::guests::Guest;
 use rusd_net::listen::memory::{Call, Full, Memory, Share};
@@ -35,6 +36,7 @@ pub(super) struct App {
     pub(super) share: Arc<Share>,
     pub(super) probe_memory: Arc<Memory>,
     pub(super) hop: Hop,
+    pub(super) table: Arc<ConnectionTable>,
 }
 
 /// The part of a connection in relaying.
@@ -85,9 +87,17 @@ impl ConnectionService for App {
 
     fn stalled(&self) -> BoxFuture<'static, &'static str> {
         let share = self.share.clone();
+        // This future lasts as long as the connection. The service ends at an upgrade to a WebSocket.
+        let entry = self.table.enter(self.client.peer.clone(), share.clone());
         Box::pin(async move {
+            let _entry = entry;
             share.stalled().await;
-            "others wait for the memory that its messages hold, and none of them moves"
+            match share.is_closed() {
+                true => "an operator has disconnected its client",
+                false => {
+                    "others wait for the memory that its messages hold, and none of them moves"
+                }
+            }
         })
     }
 }

@@ -189,6 +189,7 @@ async fn serve(
         never = once_waiting(&gate, membership.is_some(), accept_probes) => match never {},
     };
     rusd_process::storage_is_open();
+    node.api().set_connections(server.table.clone());
     insight::start(&node, setup)?;
     tokio::spawn(operations.follow_hangups(node.tuner()));
     // Others may have to be heard before this member has joined them.

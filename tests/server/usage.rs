@@ -104,6 +104,15 @@ async fn with_auth_only_root_sees_usage() {
         assert!(ask(&alice).contains("permission denied"));
         assert!(ask(&root).contains(" 200 OK"));
     }
+    for call in ["connections", "disconnect"] {
+        let path = format!("/v3/rusd/usage/{call}");
+        let ask = |headers, body| post(&server, &path, headers, body);
+        assert!(ask("", r#"{"user":"a"}"#).contains("user name is empty"));
+        assert!(ask(&root, r#"{"user":"a"}"#).contains(" 200 OK"));
+        assert!(ask(&root, r#"{"address":"host"}"#).contains("give an IP address"));
+    }
+    let all = post(&server, "/v3/rusd/usage/disconnect", &root, "{}");
+    assert!(all.contains("give at least one"), "{all}");
     let denied = post(&server, "/v3/kv/put", "", r#"{"key":"eA=="}"#);
     assert!(denied.contains("user name is empty"));
     let activity = post(&server, "/v3/rusd/usage/activity", &root, "{}");

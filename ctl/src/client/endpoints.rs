@@ -30,6 +30,14 @@ impl Contact {
 /// What has responded at each of `--endpoints`.
 pub type Given = Vec<(Url, Result<Contact>)>;
 
+/// The name of a member, or its ID if it has not started.
+pub fn member_name(member: &pb::Member) -> String {
+    match member.name.as_str() {
+        "" => format!("{:x}", member.id),
+        name => name.to_owned(),
+    }
+}
+
 impl Client {
     /// Connects and logs in at the first endpoint that passes `check`. Returns a client with that login.
     ///
@@ -150,18 +158,51 @@ impl Client {
         Ok(Contact { connection, status })
     }
 
+    async fn contact(&self, url: &Url, has_others: bool) -> Result<Contact> {
+        let connection = self.connect(url).await?;
+        let status = self.unless_silent(&connection, has_others, self.status(&connection));
+        let status = status.await??;
+        Ok(Contact { connection, status })
+    }
+
     pub async fn identify_all(&self, endpoints: &[Url]) -> Given {
-        let identify = async |url: &Url| -> Result<_> {
-            let to = self.connect(url).await?;
-            let status = self.unless_silent(&to, endpoints.len() > 1, self.status(&to));
-            let status = status.await??;
-            Ok(Contact {
-                connection: to,
-                status,
-            })
-        };
-        let identify = async |url: &Url| (url.clone(), identify(url).await);
+        let identify =
+            async |url: &Url| (url.clone(), self.contact(url, endpoints.len() > 1).await);
         join_all(endpoints.iter().map(identify)).await
+    }
+
+    /// Runs `ask` at each wanted member that `first` lists, concurrently. A member that is not found gets an error.
+    pub async fn ask_members<T>(
+        &self,
+        (first, endpoints): (&Connection, &[Url]),
+        is_wanted: impl Fn(&pb::Member) -> bool,
+        ask: impl AsyncFn(&pb::Member, &Connection) -> Result<T>,
+    ) -> Result<Vec<(pb::Member, Result<T>)>> {
+        let list = self.members(first, false).await;
+        let list =
+            list.map_err(|error| format!("{}: cannot list the members: {error}", first.url))?;
+        let (cluster, mut members) = (list.header.unwrap_or_default().cluster_id, list.members);
+        members.retain(is_wanted);
+        members.truncate(MEMBERS_MAX);
+        members.sort_by(|a, b| a.name.cmp(&b.name));
+        if members.is_empty() {
+            return Ok(Vec::new());
+        }
+        // A second connection to the first member would be one of its clients.
+        let identify = async |url: &Url| match *url == first.url {
+            true => (url.clone(), self.identify(Ok(first.clone())).await),
+            false => (url.clone(), self.contact(url, true).await),
+        };
+        let given = join_all(endpoints.iter().map(identify)).await;
+        let at = async |member| {
+            ask(
+                member,
+                &self.find(member, cluster, &given).await?.connection,
+            )
+            .await
+        };
+        let responses = join_all(members.iter().map(at)).await;
+        Ok(members.into_iter().zip(responses).collect())
     }
 
     /// Finds a member among the given endpoints, which may be tunnels, or else at another URL that it advertises.

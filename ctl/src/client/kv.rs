@@ -1,4 +1,4 @@
-//! Reading and writing keys. Each request waits for as long as a rate limit tells it to.
+//! Reading and writing keys. A read or a conditional write waits for as long as a rate limit tells it to.
 
 use super::{Client, Connection};
 use crate::Result;
@@ -11,6 +11,7 @@ use rusd_proto::etcdserverpb::{self as pb, request_op};
 use rusd_proto::mvccpb::KeyValue;
 use std::sync::Once;
 use std::time::Duration;
+use tonic::transport::Channel;
 
 /// A request fails after so many refusals, which take at least ten minutes. Other clients then use up the limit.
 const REFUSALS_MAX: u64 = 6_000;
@@ -56,6 +57,21 @@ async fn within_rate_limit<T>(request: impl AsyncFn() -> Result<T>) -> Result<T>
     request().await
 }
 
+/// A write is never repeated, because only a refusal proves that it was not applied.
+fn write_error(error: String) -> String {
+    let is_undecided = ["timed out", "leader changed", "stopped"]
+        .iter()
+        .any(|it| error.contains(it));
+    match !is_undecided && (error.starts_with("etcdserver: ") || is_too_large(&error)) {
+        true => error,
+        false => format!("{error}. The write may have been applied"),
+    }
+}
+
+fn kv_client(to: &Connection, response_bytes_max: usize) -> KvClient<Channel> {
+    KvClient::new(to.channel.clone()).max_decoding_message_size(response_bytes_max)
+}
+
 /// The outcome of a check and a write that are separate requests.
 enum Checked {
     Skipped,
@@ -81,12 +97,32 @@ impl Client {
         request: pb::RangeRequest,
         bytes_max: usize,
     ) -> Result<pb::RangeResponse> {
-        let client = KvClient::new(to.channel.clone()).max_decoding_message_size(bytes_max);
+        let client = kv_client(to, bytes_max);
         let range = async || {
             self.call(client.clone().range(self.request(request.clone())))
                 .await
         };
         within_rate_limit(range).await
+    }
+
+    /// One attempt. Its error says whether the put may have been applied.
+    pub async fn put(&self, to: &Connection, put: pb::PutRequest) -> Result<pb::PutResponse> {
+        let mut client = kv_client(to, usize::MAX);
+        self.call(client.put(self.request(put)))
+            .await
+            .map_err(write_error)
+    }
+
+    /// As [`put`](Self::put).
+    pub async fn delete(
+        &self,
+        to: &Connection,
+        delete: pb::DeleteRangeRequest,
+    ) -> Result<pb::DeleteRangeResponse> {
+        let mut client = kv_client(to, usize::MAX);
+        self.call(client.delete_range(self.request(delete)))
+            .await
+            .map_err(write_error)
     }
 
     /// Writes a key if it still has this modification revision. That of an absent key is 0.
@@ -178,7 +214,7 @@ impl Client {
         request: pb::TxnRequest,
         bytes_max: usize,
     ) -> Result<pb::TxnResponse> {
-        let client = KvClient::new(to.channel.clone()).max_decoding_message_size(bytes_max);
+        let client = kv_client(to, bytes_max);
         within_rate_limit(async || {
             self.call(client.clone().txn(self.request(request.clone())))
                 .await

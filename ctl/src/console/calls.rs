@@ -49,7 +49,7 @@ const ETCD: &[(&str, &str, &str, IsRead)] = &[
 ];
 
 /// rusd's own calls that change nothing but the caller's login. Any other one counts as a write.
-const OWN_READS: [&str; 10] = [
+const OWN_READS: [&str; 11] = [
     "Diagnosis.Examine",
     "History.QuotaList",
     "Insight.Doctor",
@@ -59,6 +59,7 @@ const OWN_READS: [&str; 10] = [
     "Session.End",
     "Usage.Activity",
     "Usage.Clients",
+    "Usage.Connections",
     "Usage.Sizes",
 ];
 

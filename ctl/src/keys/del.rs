@@ -1,12 +1,12 @@
 //! `rusdctl del`.
 
 use super::printer::Printer;
-use super::{from_key_arg, is_on, range, range_args, switch, write_error};
+use super::{from_key_arg, is_on, range, range_args, switch};
 use crate::cli::Settings;
 use crate::cluster::Cluster;
 use crate::{Result, scan, text};
 use clap::{ArgMatches, Command};
-use rusd_proto::etcdserverpb::{DeleteRangeRequest, kv_client::KvClient};
+use rusd_proto::etcdserverpb::DeleteRangeRequest;
 use std::time::Duration;
 
 /// `del a b` looks like the deletion of two keys. As in etcdctl, there is this long to notice.
@@ -41,13 +41,8 @@ pub fn run(args: &ArgMatches) -> Result<()> {
         range_end,
         prev_kv: is_on(args, "prev-kv"),
     };
-    let response = Cluster::open(&settings, true)?.run(async |client, to| {
-        let mut kv = KvClient::new(to.channel.clone()).max_decoding_message_size(usize::MAX);
-        client
-            .call(kv.delete_range(client.request(request)))
-            .await
-            .map_err(write_error)
-    })?;
+    let response =
+        Cluster::open(&settings, true)?.run(async |client, to| client.delete(to, request).await)?;
     let mut printer = Printer::new(&settings, args);
     printer.begin(response.header);
     printer.line(response.deleted);

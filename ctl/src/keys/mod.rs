@@ -6,7 +6,6 @@ mod printer;
 pub mod put;
 pub mod watch;
 
-use crate::client::is_too_large;
 use crate::recovery::flag;
 use crate::scan::first_key;
 use crate::{Result, cli};
@@ -87,15 +86,4 @@ fn range(args: &ArgMatches) -> Result<(Bytes, Bytes)> {
         bytes(args, "KEY").ok_or("KEY is missing")?,
         bytes(args, "RANGE_END"),
     )
-}
-
-/// A write is never repeated, because only a refusal proves that it was not applied.
-fn write_error(error: String) -> String {
-    let is_undecided = ["timed out", "leader changed", "stopped"]
-        .iter()
-        .any(|it| error.contains(it));
-    match !is_undecided && (error.starts_with("etcdserver: ") || is_too_large(&error)) {
-        true => error,
-        false => format!("{error}. The write may have been applied"),
-    }
 }

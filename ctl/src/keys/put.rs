@@ -1,14 +1,14 @@
 //! `rusdctl put`.
 
 use super::printer::Printer;
-use super::{bytes, bytes_arg, is_on, switch, write_error};
+use super::{bytes, bytes_arg, is_on, switch};
 use crate::cli::Settings;
 use crate::cluster::Cluster;
 use crate::recovery::flag;
 use crate::{Result, scan};
 use bytes::Bytes;
 use clap::{ArgMatches, Command};
-use rusd_proto::etcdserverpb::{PutRequest, kv_client::KvClient};
+use rusd_proto::etcdserverpb::PutRequest;
 use std::io::{IsTerminal, Read, stdin};
 
 /// Far above any sensible `--max-request-bytes`.
@@ -68,13 +68,8 @@ pub fn run(args: &ArgMatches) -> Result<()> {
         ignore_value,
         ignore_lease: is_on(args, "ignore-lease"),
     };
-    let response = Cluster::open(&settings, true)?.run(async |client, to| {
-        let mut kv = KvClient::new(to.channel.clone()).max_decoding_message_size(usize::MAX);
-        client
-            .call(kv.put(client.request(request)))
-            .await
-            .map_err(write_error)
-    })?;
+    let response =
+        Cluster::open(&settings, true)?.run(async |client, to| client.put(to, request).await)?;
     let mut printer = Printer::new(&settings, args);
     printer.begin(response.header);
     printer.line("OK");

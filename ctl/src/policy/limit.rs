@@ -11,10 +11,26 @@ use clap::{Arg, ArgGroup, ArgMatches, Command};
 use rusd_proto::rusdpb as pb;
 use rusd_proto::text::key_text;
 use serde::Serialize;
+use std::net::IpAddr;
 use tonic::Request;
 
 const REQUESTS: &str = "requests-per-second";
 const BYTES: &str = "bytes-per-second";
+
+fn ip_address(text: &str) -> Result<String> {
+    let address = text.parse::<IpAddr>();
+    let address = address.map_err(|_| "give one IP address without a port, such as 10.0.0.7")?;
+    Ok(address.to_canonical().to_string())
+}
+
+/// Release 1.3.0 skips the field of the address, and then misses a subject.
+fn explained(error: String) -> String {
+    match error.contains("user and prefix are both empty") {
+        true => "the endpoint runs rusd 1.3.0 or older, which has no limits by address: upgrade it"
+            .into(),
+        false => error,
+    }
+}
 
 #[rustfmt::skip]
 pub fn command() -> Command {
@@ -23,10 +39,12 @@ pub fn command() -> Command {
             prefix_arg("prefix").long("prefix"),
             Arg::new("for-user").long("for-user").value_name("NAME").value_parser(NonEmptyStringValueParser::new())
                 .help("The user whose requests are limited. With auth disabled, a client certificate's common name"),
+            Arg::new("for-address").long("for-address").value_name("IP").value_parser(ip_address)
+                .help("The address whose requests are limited, if they have no user and no name in a certificate"),
         ])
-        .group(ArgGroup::new("subject").args(["prefix", "for-user"]).required(true));
+        .group(ArgGroup::new("subject").args(["prefix", "for-user", "for-address"]).required(true));
     let set = with_subject("set")
-        .about("Creates or replaces the rate limit of a user or a prefix. Each member applies it by itself")
+        .about("Creates or replaces the rate limit of a user, an address or a prefix. Each member applies it by itself")
         .args([
             amount_arg(REQUESTS, "NUMBER", amounts::count_rate).help("Maximum requests per second"),
             amount_arg(BYTES, "SIZE", amounts::size_rate)
@@ -35,18 +53,19 @@ pub fn command() -> Command {
         ])
         .group(ArgGroup::new("bounds").args([REQUESTS, BYTES]).required(true).multiple(true));
     Command::new("limit")
-        .about("Manages rate limits of users and prefixes")
+        .about("Manages rate limits of users, addresses and prefixes")
         .subcommand_required(true)
         .subcommands([
             set,
             Command::new("list").about("Lists the rate limits"),
-            with_subject("delete").about("Deletes the rate limit of a user or a prefix"),
+            with_subject("delete").about("Deletes the rate limit of a user, an address or a prefix"),
         ])
 }
 
 #[derive(Serialize)]
 struct Row {
     user: Option<String>,
+    address: Option<String>,
     prefix: Option<String>,
     requests_per_second: Option<u64>,
     bytes_per_second: Option<u64>,
@@ -59,7 +78,8 @@ struct Row {
 impl Row {
     fn of(limit: pb::Limit, exceeded: Option<u64>) -> Self {
         Self {
-            prefix: limit.user.is_empty().then(|| key_text(&limit.prefix)),
+            prefix: (!limit.prefix.is_empty()).then(|| key_text(&limit.prefix)),
+            address: Some(limit.address).filter(|it| !it.is_empty()),
             user: Some(limit.user).filter(|it| !it.is_empty()),
             requests_per_second: bound(limit.requests_per_second),
             bytes_per_second: bound(limit.bytes_per_second),
@@ -68,11 +88,12 @@ impl Row {
         }
     }
 
-    /// `user` or `prefix`, and which one.
+    /// `user`, `address` or `prefix`, and which one.
     fn subject(&self) -> (&'static str, &str) {
-        match &self.user {
-            Some(user) => ("user", user),
-            None => ("prefix", self.prefix.as_deref().unwrap_or_default()),
+        match (&self.user, &self.address) {
+            (Some(user), _) => ("user", user),
+            (_, Some(address)) => ("address", address),
+            _ => ("prefix", self.prefix.as_deref().unwrap_or_default()),
         }
     }
 
@@ -98,10 +119,11 @@ fn table(rows: &[Row]) -> String {
     text::table(&rows)
 }
 
-/// A limit that has only its user or its prefix.
+/// A limit that has only its user, its address or its prefix.
 fn subject(args: &ArgMatches) -> Result<pb::Limit> {
     Ok(pb::Limit {
         user: args.get_one("for-user").cloned().unwrap_or_default(),
+        address: args.get_one("for-address").cloned().unwrap_or_default(),
         prefix: super::prefix(args, "prefix")?.into(),
         ..pb::Limit::default()
     })
@@ -112,14 +134,17 @@ pub async fn run(settings: &Settings, args: &ArgMatches) -> Result<String> {
         Some(("set", args)) => set(settings, args).await,
         Some(("delete", args)) => {
             let limit = subject(args)?;
-            let (row, pb::Limit { user, prefix, .. }) = (Row::of(limit.clone(), None), limit);
+            let row = Row::of(limit.clone(), None);
+            let request = pb::LimitDeleteRequest {
+                user: limit.user,
+                prefix: limit.prefix,
+                address: limit.address,
+            };
             let delete = async |it: &mut Service, request: Request<pb::LimitDeleteRequest>| {
                 it.policy.limit_delete(request).await
             };
             let session = Session::open(settings).await?;
-            session
-                .call(pb::LimitDeleteRequest { user, prefix }, delete)
-                .await?;
+            session.call(request, delete).await.map_err(explained)?;
             let (kind, name) = row.subject();
             super::deleted(settings, "limit", kind, name)
         }
@@ -134,12 +159,18 @@ async fn set(settings: &Settings, args: &ArgMatches) -> Result<String> {
         dry_run: args.get_flag("dry-run"),
         ..subject(args)?
     };
-    let (row, limit) = (Row::of(limit.clone(), None), Some(limit));
+    let row = Row::of(limit.clone(), None);
+    let request = pb::LimitSetRequest {
+        limit: Some(limit.clone()),
+    };
     let set = async |it: &mut Service, request: Request<pb::LimitSetRequest>| {
         it.policy.limit_set(request).await
     };
     let session = Session::open(settings).await?;
-    session.call(pb::LimitSetRequest { limit }, set).await?;
+    session.call(request, set).await.map_err(explained)?;
+    if let Some(warning) = super::unmatched::warning(&session, &limit).await {
+        eprintln!("Warning: {}", text::printable(&warning));
+    }
     match settings.json {
         true => text::json(&row),
         false => Ok(table(&[row])),

@@ -4,12 +4,12 @@ mod amounts;
 pub mod limit;
 pub mod quota;
 mod service;
+mod unmatched;
 
 use crate::cli::Settings;
-use crate::client::{Client, Connection, MEMBERS_MAX, Url};
+use crate::client::{Client, Connection, Url};
 use crate::{Result, text};
 use clap::{Arg, ArgAction, ArgMatches, value_parser};
-use futures_util::future::join_all;
 use rusd_proto::etcdserverpb::ResponseHeader;
 use rusd_proto::rusdpb::LimitListRequest;
 use service::Service;
@@ -139,22 +139,13 @@ impl Session {
     ) -> Result<(T, Vec<T>)> {
         let (client, first) = (&self.client, self.call(request.clone(), method).await?);
         let own = header(&first).unwrap_or_default();
-        let mut others = client.members(&self.first, false).await?.members;
-        others.retain(|it| it.id != own.member_id && !it.is_learner);
-        others.truncate(MEMBERS_MAX);
-        if others.is_empty() {
-            return Ok((first, Vec::new()));
-        }
-        let given = client.identify_all(&self.endpoints).await;
-        let ask = async |member| {
-            let to = client
-                .find(member, own.cluster_id, &given)
-                .await?
-                .connection;
-            call_at(client, &to, request.clone(), method).await
-        };
+        let others = client.ask_members(
+            (&self.first, &self.endpoints),
+            |it| it.id != own.member_id && !it.is_learner,
+            async |_, to| call_at(client, to, request.clone(), method).await,
+        );
         let mut responses = Vec::new();
-        for (member, response) in others.iter().zip(join_all(others.iter().map(ask)).await) {
+        for (member, response) in others.await? {
             match response.map_err(|error| format!("member {:?}: {error}", member.name)) {
                 Ok(response) => responses.push(response),
                 Err(error) => {

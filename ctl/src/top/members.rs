@@ -2,7 +2,7 @@
 
 use super::sample::{Response, Sample};
 use crate::cli::Settings;
-use crate::client::{Client, Connection, Given, MEMBERS_MAX};
+use crate::client::{Client, Connection, Given, MEMBERS_MAX, member_name};
 use crate::{Result, usage};
 use futures_util::future::{join, join_all};
 use prost::bytes::Bytes;
@@ -80,11 +80,7 @@ impl<'a> Members<'a> {
                     self.contact = connection.clone();
                 }
             }
-            let name = match member.name.as_str() {
-                "" => format!("{:x}", member.id),
-                name => name.to_owned(),
-            };
-            by_name.push((name, response.map(|(_, response)| response)));
+            by_name.push((member_name(member), response.map(|(_, response)| response)));
         }
         Sample::new(prefix, by_name, sizes.ok(), self.limit)
     }

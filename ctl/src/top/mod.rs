@@ -1,12 +1,15 @@
 //! `rusdctl top`: the busiest prefixes, keys and clients of all members. `members` asks them, `sample` adds their
 //! responses up, `tables` formats the sum, and `screen` is the interactive view.
 
-mod layout;
+pub mod layout;
 mod members;
 mod sample;
 #[cfg(feature = "tui")]
 mod screen;
 mod tables;
+
+pub use sample::Traffic;
+pub use tables::rate;
 
 use crate::cli::{self, Settings};
 use crate::{Result, text, usage};
@@ -43,7 +46,7 @@ pub fn command() -> Command {
 }
 
 /// A pipe gets every column and whole names.
-fn output_width() -> usize {
+pub fn output_width() -> usize {
     terminal_size::terminal_size_of(stdout()).map_or(usize::MAX, |(width, _)| width.0.into())
 }
 

@@ -82,7 +82,7 @@ pub struct Connection {
 }
 
 impl Traffic {
-    fn plus(self, more: Option<rusdpb::Traffic>) -> Self {
+    pub fn plus(self, more: Option<rusdpb::Traffic>) -> Self {
         let more = more.unwrap_or_default();
         Self {
             requests_per_second: self.requests_per_second + more.requests,
@@ -93,7 +93,7 @@ impl Traffic {
         }
     }
 
-    fn busiest_first(&self, other: &Self) -> std::cmp::Ordering {
+    pub fn busiest_first(&self, other: &Self) -> std::cmp::Ordering {
         let by_requests = other
             .requests_per_second
             .total_cmp(&self.requests_per_second);

@@ -7,7 +7,7 @@ use rusd_proto::text::key_text;
 
 const TRAFFIC_OPTIONAL: [&str; 3] = ["BUSY", "OUT/S", "IN/S"];
 
-fn rate(per_second: f64) -> String {
+pub fn rate(per_second: f64) -> String {
     let decimals = usize::from(per_second > 0.0 && per_second < 100.0);
     format!("{per_second:.decimals$}")
 }

@@ -122,6 +122,13 @@ fn an_invalid_size_rate_or_prefix_is_refused_by_name() {
             "limit delete --prefix /a --for-user a",
             "cannot be used with",
         ),
+        ("limit delete --for-address 10.0.0.7:1", "without a port"),
+        ("clients --for-address host", "give an IP address"),
+        ("clients close", "--for-user <NAME>|--for-address"),
+        (
+            "clients --for-user a close --for-address ::1",
+            "--for-user stands before close",
+        ),
     ] {
         let args: Vec<&str> = line.split(' ').chain(["--endpoints=127.0.0.1:0"]).collect();
         let (status, text) = run(&args);

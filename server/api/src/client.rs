@@ -3,7 +3,7 @@
 //! A client is a user, else the name in a verified certificate, else an address. Within a client, requests are told
 //! apart by their connection. The key grants nothing: permissions are checked in [`auth`](super::auth).
 
-use super::{Api, Caller, PeerAddress};
+use super::{Api, Caller, Peer, PeerAddress};
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
@@ -95,7 +95,11 @@ impl fmt::Display for Client<'_> {
 impl ConnectionId {
     /// The connection of a caller. All its calls share one `Peer`, whose address in memory names it.
     pub fn of(caller: &Caller) -> Self {
-        Self(Arc::as_ptr(&caller.peer) as u64)
+        Self::of_peer(&caller.peer)
+    }
+
+    pub(crate) fn of_peer(peer: &Arc<Peer>) -> Self {
+        Self(Arc::as_ptr(peer) as u64)
     }
 }
 
@@ -123,7 +127,7 @@ impl Api {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::{Certificate, Peer};
+    use crate::Certificate;
 
     fn caller(address: &str, certificate: Option<&str>) -> Caller {
         Caller::new(Arc::new(Peer {

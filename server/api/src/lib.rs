@@ -72,6 +72,7 @@ pub mod timeouts;
 #[doc(hidden)] // Public for its tests only.
 pub use admit::fairness;
 pub(crate) use observe::usage;
+pub use observe::usage::ConnectionTable;
 pub use observe::{durations, metrics, slow, traces};
 pub use services::insight;
 pub use services::membership::Steering;

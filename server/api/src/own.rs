@@ -57,6 +57,10 @@ macro_rules! own_rpcs {
             UsageActivity = "Activity", "usage/activity",
                 activity as usage_activity: ActivityRequest -> ActivityResponse;
             UsageClients = "Clients", "usage/clients", clients as usage_clients: ClientsRequest -> ClientsResponse;
+            UsageConnections = "Connections", "usage/connections",
+                connections as usage_connections: ConnectionsRequest -> ConnectionsResponse;
+            UsageDisconnect = "Disconnect", "usage/disconnect",
+                disconnect as usage_disconnect: DisconnectRequest -> DisconnectResponse;
         }
     } };
 }

@@ -429,7 +429,7 @@ fn begin(
         data_dir.allow_compression()?;
     }
     let incarnation = log.begin_incarnation(
-        rusd_proto::Incarnation::ADMISSION_MARK | u64::from(rand::random::<u32>()),
+        rusd_proto::Incarnation::ADDRESS_LIMITS_MARK | u64::from(rand::random::<u32>()),
     )?;
     if is_full {
         let durable = engines.engine().persist().map_err(DiskError::from);

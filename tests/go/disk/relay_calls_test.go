@@ -25,7 +25,7 @@ import (
 // staysLocal has the calls that a relaying member answers itself, even without a peer.
 var staysLocal = strings.Fields(`Health/Check Health/List Health/Watch Maintenance/Status Maintenance/Hash
 	Maintenance/HashKV Maintenance/Defragment Maintenance/MoveLeader Cluster/MemberList Backup/Now Diagnosis/Examine
-	Insight/Metrics Insight/Doctor Membership/Status Usage/Activity Usage/Clients`)
+	Insight/Metrics Insight/Doctor Membership/Status Usage/Activity Usage/Clients Usage/Connections Usage/Disconnect`)
 
 var hasPassword = strings.Fields("Auth/Authenticate Auth/UserAdd Auth/UserChangePassword")
 

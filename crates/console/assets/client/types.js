@@ -48,7 +48,7 @@
 /** @typedef {{prefix?: string, history_bytes?: string, max_history_bytes?: string}} HistoryStatus */
 /**
  * @typedef {{limit: {user?: string, prefix?: string, requests_per_second?: string, bytes_per_second?: string,
- *   dry_run?: boolean}, exceeded?: string}} LimitStatus
+ *   address?: string, dry_run?: boolean}, exceeded?: string}} LimitStatus
  */
 /**
  * @typedef {{format: string, size: number, text: string | null, truncated: boolean, secret: boolean,

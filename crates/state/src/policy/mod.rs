@@ -1,4 +1,4 @@
-//! Policies: quotas on key prefixes, and rate limits by user or prefix.
+//! Policies: quotas on key prefixes, and rate limits by user, address or prefix.
 //!
 //! The state machine only stores them. A member enforces them before it proposes a request, with the rules in
 //! [`quota`], [`history`] and [`rate`]. No other entry depends on them, so they cannot make keys diverge.
@@ -6,6 +6,7 @@
 //! A change is an `auth_status` request, followed by a `rusdpb.PolicyEntry`. etcd and release d290ad7 apply such an
 //! entry without effect. They can therefore replay a log whose policies have all been deleted again.
 
+pub mod address;
 pub mod history;
 pub mod quota;
 pub mod rate;
@@ -62,10 +63,11 @@ pub fn error(code: Code, text: &str) -> EtcdError {
     EtcdError::Unreadable { code, text }
 }
 
-/// The subject of a limit, for messages: `user "app"` or `prefix "/a/"`.
+/// The subject of a limit, for messages: `user "app"`, `address 192.0.2.1` or `prefix "/a/"`.
 fn subject(user: &str, prefix: &[u8]) -> String {
-    match user {
-        "" => format!("prefix \"{}\"", prefix.escape_ascii()),
+    match (user, address::of(user)) {
+        ("", _) => format!("prefix \"{}\"", prefix.escape_ascii()),
+        (_, Some(address)) => format!("address {address}"),
         _ => format!("user \"{}\"", user.escape_default()),
     }
 }

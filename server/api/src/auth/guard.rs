@@ -63,7 +63,7 @@ fn rule_of(rpc: Rpc) -> Option<Rule> {
         | MemberAdd | MemberRemove | MemberUpdate | MemberPromote
         | BackupNow | DiagnosisExamine | InsightMetrics | InsightDoctor | MembershipResize | MembershipStatus
         | QuotaSet | QuotaList | QuotaDelete | HistoryQuotaSet | HistoryQuotaList | LimitSet | LimitList | LimitDelete
-        | UsageSizes | UsageActivity | UsageClients => Some(|may| may.root()),
+        | UsageSizes | UsageActivity | UsageClients | UsageConnections | UsageDisconnect => Some(|may| may.root()),
     }
 }
 

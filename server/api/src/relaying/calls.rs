@@ -25,7 +25,7 @@ impl Rpc {
             HealthCheck | HealthList | HealthWatch => Subject::Probe,
             Status | Hash | HashKv | Defragment | MoveLeader
             | BackupNow | DiagnosisExamine | InsightMetrics | InsightDoctor | MembershipStatus
-            | UsageActivity | UsageClients => Subject::Member,
+            | UsageActivity | UsageClients | UsageConnections | UsageDisconnect => Subject::Member,
             MemberList => Subject::MemberList,
             Range | RangeStream | Txn | Snapshot
             | UsageSizes | QuotaList | HistoryQuotaList | LimitList => Subject::Read,

@@ -95,7 +95,7 @@ impl Api {
         let context = self.context.clone();
         self.streaming(Rpc::LeaseKeepAlive, caller, async {
             let received = Received::on(Rpc::LeaseKeepAlive);
-            let requires_leader = caller.requires_leader;
+            let (requires_leader, record) = (caller.requires_leader, self.usage.renewals(caller));
             let (requests, caller) = (self.metered(caller, requests), Arc::new(caller.clone()));
             let mut renewals = Box::pin(requests.map(move |request| {
                 let (context, caller) = (context.clone(), caller.clone());
@@ -106,7 +106,11 @@ impl Api {
             }));
             let mut pipeline = self.renewals.open();
             let renewed: Renewed = Box::pin(futures_util::stream::poll_fn(move |task| {
-                pipeline.poll_next(task, |task| renewals.as_mut().poll_next(task))
+                let next = pipeline.poll_next(task, |task| renewals.as_mut().poll_next(task));
+                if let Poll::Ready(Some(Ok(response))) = &next {
+                    record(response);
+                }
+                next
             }));
             Ok(until(renewed, self.stream_end(requires_leader)))
         })

@@ -21,11 +21,12 @@ function headroom(used = "0", max, format) {
   return h("div", { class: "gauge wide" }, amount, rest, meter(fraction, fullness(fraction)));
 }
 
-/** @type {(of: {prefix?: string, user?: string, dry_run?: boolean}) => (HTMLElement | false | undefined)[]} */
-function subject({ prefix, user, dry_run: isDryRun }) {
+/** @type {(of: LimitStatus["limit"]) => (HTMLElement | false | undefined)[]} */
+function subject({ prefix, user, address, dry_run: isDryRun }) {
   const path = fromBase64(prefix);
   const link = h("a", { class: "mono", href: href("usage", { prefix: path }) }, shortKey(path) || "All keys");
-  return [user ? h("strong", {}, label(user)) : link, isDryRun && badge("Dry run")];
+  const client = address ? `Address ${address}` : user;
+  return [client ? h("strong", {}, label(client)) : link, isDryRun && badge("Dry run")];
 }
 
 /** @param {{exceeded?: string}} status */

@@ -231,11 +231,16 @@ impl goldenscript::Runner for Runner {
                 requests_per_second: args.option("requests"),
                 bytes_per_second: args.option("bytes"),
                 dry_run: false,
+                ..Default::default()
             }),
             "unquota" => Kind::DeleteQuota(rusdpb::QuotaDeleteRequest {
                 prefix: key(args.word(0)),
             }),
-            "unlimit" => Kind::DeleteLimit(rusdpb::LimitDeleteRequest { user, prefix }),
+            "unlimit" => Kind::DeleteLimit(rusdpb::LimitDeleteRequest {
+                user,
+                prefix,
+                ..Default::default()
+            }),
             "put" => {
                 return Ok(self.request(&args, Request::Put(&put(args.word(0), args.number(1)))));
             }

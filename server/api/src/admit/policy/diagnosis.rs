@@ -3,7 +3,16 @@
 use super::{Enforcer, quota_status};
 use rusd_doctor::facts::{QuotaUse, subject};
 use rusd_doctor::recent::Counts;
+use rusd_proto::rusdpb::Limit;
+use rusd_state::policy::address;
 use rusd_storage::ReadAt;
+
+fn subject_of(limit: &Limit) -> String {
+    match address::of(&limit.user) {
+        Some(address) => format!("address {address}"),
+        None => subject(&limit.user, &limit.prefix),
+    }
+}
 
 impl Enforcer {
     /// Adds how many requests each policy has rejected on this member.
@@ -15,7 +24,7 @@ impl Enforcer {
         let limits = limits.filter(|it| !it.0.dry_run);
         totals.with_policies(
             quotas.map(|(it, meter)| (subject("", &it.prefix), meter.exceeded.get())),
-            limits.map(|(it, meter)| (subject(&it.user, &it.prefix), meter.exceeded.get())),
+            limits.map(|(it, meter)| (subject_of(it), meter.exceeded.get())),
         )
     }
 

@@ -3,7 +3,7 @@
 use super::meters::{self, Held, InFlight, Meters};
 use crate::auth::Principal;
 use crate::consensus::Consensus;
-use crate::{Api, Caller};
+use crate::{Api, Caller, PeerAddress};
 use arc_swap::{ArcSwap, Guard};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::AlarmType;
@@ -49,7 +49,7 @@ impl Enforcer {
         request: Request<'_>,
     ) -> Result<(), EtcdError> {
         match self.view.is_any() {
-            true => charge(&self.meters(), consensus, user(caller, who), request),
+            true => charge(&self.meters(), consensus, (caller, who), request),
             false => Ok(()),
         }
     }
@@ -115,7 +115,7 @@ impl Api {
             return Ok(None);
         }
         let (policies, consensus) = (&self.policies, Consensus::of(&self.context));
-        charge(&policies.meters(), consensus, user(caller, who), request)?;
+        charge(&policies.meters(), consensus, (caller, who), request)?;
         if let Ok(held) = policies.check_quotas(consensus, request, false) {
             return Ok(Some(held));
         }
@@ -140,22 +140,31 @@ impl Api {
     }
 }
 
-/// The authenticated user. With auth disabled, the common name of the client certificate.
-fn user<'a>(caller: &'a Caller, who: &'a Principal) -> Option<&'a str> {
+/// The user whose limit applies: the authenticated one, else the common name of the client certificate, else the
+/// name that stands for the client's address.
+fn user<'a>(meters: &'a Meters, caller: &'a Caller, who: &'a Principal) -> Option<&'a str> {
     let certificate = caller.peer.certificate.as_ref();
-    who.user
+    let name = who
+        .user
         .as_deref()
-        .or(certificate.map(|it| it.common_name.as_str()))
+        .or(certificate.map(|it| it.common_name.as_str()));
+    match (name, &caller.peer.address) {
+        (None | Some(""), PeerAddress::Tcp(address)) if !meters.addresses.is_empty() => {
+            let at = *meters.addresses.get(&address.ip())?;
+            Some(&meters.policies.limits()[at].user)
+        }
+        _ => name,
+    }
 }
 
 /// A request that one limit rejects costs nothing in the others.
 fn charge(
     meters: &Meters,
     consensus: Consensus<'_>,
-    user: Option<&str>,
+    (caller, who): (&Caller, &Principal),
     request: Request<'_>,
 ) -> Result<(), EtcdError> {
-    let limits = meters.policies.limits();
+    let (limits, user) = (meters.policies.limits(), user(meters, caller, who));
     let mut applicable = rate::applicable(&meters.policies, user, request);
     if applicable.is_empty() {
         return Ok(());

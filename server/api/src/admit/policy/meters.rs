@@ -2,8 +2,10 @@
 
 use prometheus::{IntCounter, IntCounterVec};
 use rusd_messages::metrics::counters;
-use rusd_state::policy::Policies;
 use rusd_state::policy::rate::Buckets;
+use rusd_state::policy::{Policies, address};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 
@@ -102,6 +104,8 @@ pub(super) struct Meters {
     pub(super) policies: Arc<Policies>,
     pub(super) quotas: Vec<Arc<QuotaMeter>>,
     pub(super) limits: Vec<Arc<LimitMeter>>,
+    /// The position of the limit of each address, so that no request formats its address.
+    pub(super) addresses: BTreeMap<IpAddr, usize>,
 }
 
 impl Meters {
@@ -134,7 +138,10 @@ impl Meters {
             }
         });
         let (quotas, limits) = (quotas.collect(), limits.collect());
+        let positions = policies.limits().iter().enumerate();
+        let addresses = positions.filter_map(|(at, it)| Some((address::of(&it.user)?, at)));
         Self {
+            addresses: addresses.collect(),
             policies,
             quotas,
             limits,

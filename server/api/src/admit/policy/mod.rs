@@ -15,7 +15,7 @@ use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::{RequestHeader, ResponseHeader};
 use rusd_proto::rusdpb::policy_change::Kind;
 use rusd_proto::rusdpb::{self as pb, PolicyChange};
-use rusd_state::policy::{self, PolicyView, history, quota};
+use rusd_state::policy::{self, PolicyView, address, history, quota};
 use rusd_storage::{KeyRange, ReadAt};
 
 impl Api {
@@ -127,15 +127,16 @@ impl Api {
         .await
     }
 
-    /// Creates or replaces the rate limit of a user or a prefix.
+    /// Creates or replaces the rate limit of a user, an address or a prefix.
     pub async fn limit_set(
         &self,
         caller: &Caller,
         request: pb::LimitSetRequest,
     ) -> Result<pb::LimitSetResponse, EtcdError> {
         self.own_unary(Rpc::LimitSet, caller, request.clone(), async {
-            let change = Kind::SetLimit(request.limit.unwrap_or_default());
-            let header = self.change_policy(caller, change, 0).await?;
+            let mut limit = request.limit.unwrap_or_default();
+            address::store(&mut limit.address, &mut limit.user, &limit.prefix)?;
+            let header = self.change_policy(caller, Kind::SetLimit(limit), 0).await?;
             Ok(pb::LimitSetResponse { header })
         })
         .await
@@ -152,7 +153,7 @@ impl Api {
             let meters = self.policies.meters();
             let limits = meters.policies.limits().iter().zip(&meters.limits);
             let limits = limits.map(|(limit, meter)| pb::LimitStatus {
-                limit: Some(limit.clone()),
+                limit: Some(address::shown(limit.clone())),
                 exceeded: meter.exceeded.get(),
             });
             Ok(pb::LimitListResponse {
@@ -163,13 +164,14 @@ impl Api {
         .await
     }
 
-    /// Deletes the rate limit of a user or a prefix.
+    /// Deletes the rate limit of a user, an address or a prefix.
     pub async fn limit_delete(
         &self,
         caller: &Caller,
-        request: pb::LimitDeleteRequest,
+        mut request: pb::LimitDeleteRequest,
     ) -> Result<pb::LimitDeleteResponse, EtcdError> {
         self.own_unary(Rpc::LimitDelete, caller, request.clone(), async {
+            address::store(&mut request.address, &mut request.user, &request.prefix)?;
             let header = self
                 .change_policy(caller, Kind::DeleteLimit(request), 0)
                 .await?;
@@ -198,8 +200,7 @@ impl Api {
         self.catch_up_unless(false).await?;
         let (auth, consensus) = (Authorizer::of(&self.context), Consensus::of(&self.context));
         let who = auth.authorize(caller, |may| may.root()).await?;
-        let is_deletion = matches!(kind, Kind::DeleteQuota(_) | Kind::DeleteLimit(_));
-        let members = self.members_that_allow(is_deletion)?;
+        let members = self.members_that_allow(&kind)?;
         let kind = Some(kind);
         let (mut request, mut extension) = policy::entry(PolicyChange { kind, members });
         extension.extend(history::entry(max_history_bytes));

@@ -85,6 +85,11 @@ impl ClientName {
             name: format!("{:.NAME_CHARS_MAX$}", client.to_string()).into(),
         }
     }
+
+    /// The name, if it is that of a user.
+    pub(super) fn user(&self) -> Option<&Arc<str>> {
+        (self.kind == Client::User("").kind()).then_some(&self.name)
+    }
 }
 
 /// A connection, and a number that stands for the credentials. One connection can carry several users.

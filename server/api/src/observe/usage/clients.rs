@@ -63,7 +63,7 @@ fn rank(account: &Account, now: Epoch) -> Reverse<[u64; 3]> {
     Reverse([recent.requests, recent.bytes_out, account.total.requests])
 }
 
-fn divided(traffic: Traffic, seconds: f64) -> Option<rusdpb::Traffic> {
+pub(super) fn divided(traffic: Traffic, seconds: f64) -> Option<rusdpb::Traffic> {
     Some(rusdpb::Traffic {
         requests: traffic.requests as f64 / seconds,
         bytes_in: traffic.bytes_in as f64 / seconds,

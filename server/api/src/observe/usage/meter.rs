@@ -3,6 +3,7 @@
 
 use super::accounts::{ClientName, Clients, Connections, RowKey, Traffic, mix};
 use super::sample::{self, Sample};
+use super::table::{ConnectionTable, Open};
 use super::watchers::Watchers;
 use super::window::{self, Epoch};
 use crate::call::Encoded;
@@ -11,7 +12,7 @@ use prost::Message;
 use rusd_proto::{Code, EtcdError};
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 use tokio_stream::{Stream, StreamExt};
 
@@ -39,6 +40,7 @@ pub(crate) struct Meter {
     pub(super) connections: Vec<Padded<Mutex<Connections>>>,
     /// Locked before a shard when both are held.
     pub(super) clients: Mutex<Clients>,
+    pub(super) table: OnceLock<Arc<ConnectionTable>>,
 }
 
 impl Meter {
@@ -52,7 +54,16 @@ impl Meter {
             watchers: Watchers::default(),
             connections: (0..SHARDS).map(|_| Padded::default()).collect(),
             clients: Mutex::default(),
+            table: OnceLock::new(),
         }
+    }
+
+    /// The record of a connection. None if it is closed, or if tracking is off.
+    pub(super) fn open(&self, peer: &Arc<Peer>) -> Option<Arc<Open>> {
+        self.table
+            .get()
+            .filter(|_| self.settings.tracking)?
+            .get(peer)
     }
 
     /// None if tracking is off.
@@ -67,7 +78,7 @@ impl Meter {
         (Epoch::at(uptime), window::seconds(uptime))
     }
 
-    fn count(
+    pub(super) fn count(
         &self,
         (key, peer): (RowKey, &Arc<Peer>),
         epoch: Epoch,
@@ -89,7 +100,14 @@ impl Meter {
         // A report holds this lock too, so it sees a row that moves exactly once.
         let mut clients = lock(&self.clients);
         let evicted = lock(shard).add_for((key, client, peer), epoch, traffic);
-        evicted.into_iter().for_each(|row| clients.take(row));
+        for row in evicted {
+            if let Some(user) = row.client.user()
+                && let Some(open) = row.peer.upgrade().and_then(|it| self.open(&it))
+            {
+                open.remember(user);
+            }
+            clients.take(row);
+        }
     }
 }
 

@@ -4,6 +4,8 @@
 //!   key index ---------------------------------------------------> sizes
 //!   operations, watchers --> meter --> sample (keys, bounded) ---> activity --> metrics
 //!   call ------------------> meter --> accounts (exact, bounded) -> clients -->
+//!                                         `----------------------.
+//!   listeners, streams ----> table (open connections) -----------+-> connections
 //! ```
 //!
 //! Requests only append and add. All grouping and sorting is done by the call that asks, on the blocking pool.
@@ -11,16 +13,20 @@
 mod accounts;
 mod activity;
 mod clients;
+mod connections;
 mod meter;
 mod metrics;
 mod operations;
+mod renewed;
 mod sample;
 mod sizes;
+mod table;
 mod watchers;
 mod window;
 
 pub(crate) use meter::StreamMeter;
 pub(crate) use operations::CountedRange;
+pub use table::ConnectionTable;
 pub(crate) use watchers::{Creating, StreamWatches};
 
 use crate::own::invalid;
@@ -37,6 +43,11 @@ impl crate::Api {
     pub fn with_usage(self, settings: rusd_settings::Usage) -> Self {
         let usage = Usage::new(settings);
         Self { usage, ..self }
+    }
+
+    /// Gives it the table of the listeners, which are older than it. Call this before it serves clients.
+    pub fn set_connections(&self, table: Arc<ConnectionTable>) {
+        self.usage.meter.table.get_or_init(|| table);
     }
 }
 

@@ -3,6 +3,8 @@
 use super::Usage;
 use super::meter::{Meter, lock};
 use super::sample::cut;
+use super::table::Open;
+use crate::Caller;
 use bytes::Bytes;
 use prost::Message;
 use rusd_proto::etcdserverpb::WatchResponse;
@@ -76,15 +78,17 @@ pub(crate) struct StreamWatches {
     meter: Arc<Meter>,
     pub(crate) creating: Creating,
     open: HashMap<i64, Key>,
+    connection: Option<Arc<Open>>,
 }
 
 impl Usage {
     /// For a new watch stream.
-    pub(crate) fn watches(&self) -> StreamWatches {
+    pub(crate) fn watches(&self, caller: &Caller) -> StreamWatches {
         StreamWatches {
             meter: self.meter.clone(),
             creating: Creating::default(),
             open: HashMap::new(),
+            connection: self.meter.open(&caller.peer),
         }
     }
 }
@@ -98,12 +102,16 @@ impl StreamWatches {
         };
         let (id, watchers) = (response.watch_id, &self.meter.watchers);
         let closed = match (created, response.canceled) {
-            (Some(Some(key)), false) => self.open.insert(id, watchers.open(key)),
+            (Some(Some(key)), false) => {
+                self.connection.iter().for_each(|it| it.add_watches(1));
+                self.open.insert(id, watchers.open(key))
+            }
             (None, true) => self.open.remove(&id),
             _ => None,
         };
         if let Some(key) = closed {
             watchers.close(&key);
+            self.connection.iter().for_each(|it| it.remove_watches(1));
         }
         for event in &response.events {
             let key = || key_of(event.clone()).unwrap_or_default();
@@ -116,6 +124,9 @@ impl Drop for StreamWatches {
     fn drop(&mut self) {
         for key in self.open.values() {
             self.meter.watchers.close(key);
+        }
+        if let Some(connection) = &self.connection {
+            connection.remove_watches(self.open.len());
         }
     }
 }

@@ -99,7 +99,7 @@ impl Api {
             .send_while_polled(key.client.0, key.connection.0, OpenStream { stream, sink })
             .await
             .map_err(refused)?;
-        let usage = self.usage.watches();
+        let usage = self.usage.watches(caller);
         let ranges = self.streams.ranges.clone();
         let permit = Arc::new(Permit::new(context.clone(), ranges, caller.clone()));
         let requests = Requests {

@@ -124,6 +124,8 @@ impl Memory {
             calls: AtomicUsize::new(0),
             moves: AtomicU64::new(0),
             holds: Notify::new(),
+            is_closed: AtomicBool::new(false),
+            closes: Notify::new(),
         })
     }
 }
@@ -142,6 +144,9 @@ pub struct Share {
     moves: AtomicU64,
     /// Something is held.
     holds: Notify,
+    /// Set by [`close`](Self::close).
+    is_closed: AtomicBool,
+    closes: Notify,
 }
 
 impl Share {
@@ -215,14 +220,31 @@ impl Share {
         Ok(held)
     }
 
+    /// Resolves [`stalled`](Self::stalled) now. A future of its own would be polled with every request.
+    pub fn close(&self) {
+        self.is_closed.store(true, Ordering::Release);
+        self.holds.notify_one();
+        self.closes.notify_one();
+    }
+
+    /// Whether [`close`](Self::close) was called.
+    pub fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
+    }
+
     /// Resolves when the connection is to be closed: it holds what others wait for, and nothing of that moves.
     pub async fn stalled(&self) {
         let parts = [&self.requests, &self.replies, &self.streams, &self.sockets];
-        loop {
+        while !self.is_closed() {
             self.holds.notified().await;
             while parts.iter().any(|part| part.holds_any()) {
                 let before = self.moves.load(Ordering::Relaxed);
-                tokio::time::sleep(STALL).await;
+                if tokio::time::timeout(STALL, self.closes.notified())
+                    .await
+                    .is_ok()
+                {
+                    return;
+                }
                 let moved = self.moves.load(Ordering::Relaxed) != before;
                 if !moved && let Some(part) = parts.iter().find(|part| part.withholds()) {
                     return part.count_eviction();
@@ -420,6 +442,18 @@ mod tests {
         );
         drop(first);
         assert!(!share.replies.holds_any());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_closed_share_ends_its_connection_at_once_whatever_it_holds() {
+        for bytes in [0, MIB] {
+            let share = Arc::new(Memory::new(&MemoryBudget::AMPLE.clients)).share();
+            let _held = share.reserve(bytes).await.unwrap();
+            let mut stalled = Box::pin(share.stalled());
+            assert!(stalled.as_mut().now_or_never().is_none());
+            share.close();
+            assert!(stalled.now_or_never().is_some(), "{bytes}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,0 +1,101 @@
+//! The output of `rusdctl clients close`.
+
+use super::members::{Responses, Selection};
+use crate::{Result, text};
+use rusd_proto::rusdpb::DisconnectResponse;
+use rusd_proto::shell;
+use serde_json::json;
+use std::collections::BTreeSet;
+
+/// The commands that limit the clients whose connections were closed.
+fn limit_commands(
+    responses: &Responses<DisconnectResponse>,
+    selection: &Selection,
+) -> BTreeSet<String> {
+    let mut commands = BTreeSet::new();
+    let mut add = |flag, name: &String| {
+        let name = shell::word(name);
+        commands.insert(format!(
+            "rusdctl limit set --{flag}={name} --requests-per-second=100"
+        ))
+    };
+    for response in responses.iter().flat_map(|it| &it.1) {
+        // A connection can carry other users too.
+        let is_meant = |it: &&String| selection.user.is_empty() || **it == selection.user;
+        for user in response.users.iter().filter(is_meant) {
+            add("for-user", user);
+        }
+        for address in &response.addresses {
+            add("for-address", address);
+        }
+    }
+    commands
+}
+
+/// Also returns whether every member has responded.
+pub fn output(
+    responses: Responses<DisconnectResponse>,
+    selection: &Selection,
+    is_json: bool,
+) -> Result<(String, bool)> {
+    let is_complete = responses.iter().all(|it| it.1.is_ok());
+    let commands = limit_commands(&responses, selection);
+    if is_json {
+        let members = responses.iter().map(|(name, it)| {
+            json!({"name": name, "closed": it.as_ref().ok().map(|it| it.closed), "error": it.as_ref().err()})
+        });
+        let json = json!({"members": Vec::from_iter(members), "limit_commands": commands});
+        return Ok((text::json(&json)?, is_complete));
+    }
+    let mut rows = vec![["MEMBER", "CLOSED"].map(String::from)];
+    rows.extend(responses.iter().map(|(name, response)| match response {
+        Ok(response) => [name.clone(), response.closed.to_string()],
+        Err(error) => [name.clone(), format!("unknown: {error}")],
+    }));
+    let mut output = text::table(&rows);
+    if responses
+        .iter()
+        .flat_map(|it| &it.1)
+        .any(|it| it.closed > 0)
+    {
+        output += "\nClients reconnect by themselves. To slow this one down, set a limit with `rusdctl limit set`.\n";
+        output.extend(
+            commands
+                .iter()
+                .map(|it| format!("  {}\n", text::printable(it))),
+        );
+    } else if is_complete {
+        output += "\nNo connection matches. `rusdctl clients` lists them.\n";
+    }
+    Ok((output, is_complete))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_output_names_the_limits_in_shell_words_and_what_is_unknown() {
+        let closed = DisconnectResponse {
+            header: None,
+            closed: 3,
+            users: vec!["a b".into(), "eve\x1b[2J".into()],
+            addresses: vec!["192.0.2.1".into()],
+        };
+        let responses = vec![
+            ("m1".into(), Ok(closed)),
+            ("m2".into(), Err("refused".into())),
+        ];
+        let (text, is_complete) = output(responses, &Selection::default(), false).unwrap();
+        for part in [
+            "m1      3\n",
+            "m2      unknown: refused\n",
+            "--for-user='a b' ",
+            "--for-address=192.0.2.1 ",
+        ] {
+            assert!(text.contains(part), "{text}");
+        }
+        assert!(!is_complete && !text.contains('\x1b'));
+    }
+}

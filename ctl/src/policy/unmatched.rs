@@ -1,0 +1,124 @@
+//! Warns of a limit that applies to nobody. The limit stays, because its client may connect later.
+
+use super::Session;
+use crate::clients::members::{Members, Responses, Selection};
+use rusd_proto::etcdserverpb::{AuthUserGetRequest, auth_client::AuthClient};
+use rusd_proto::rusdpb::{Limit, OpenConnection};
+use rusd_proto::shell;
+use std::net::{IpAddr, SocketAddr};
+
+pub async fn warning(session: &Session, limit: &Limit) -> Option<String> {
+    let Session {
+        client,
+        first,
+        endpoints,
+    } = session;
+    let (user, address) = (limit.user.clone(), limit.address.clone());
+    if !limit.prefix.is_empty() {
+        return None;
+    }
+    if !user.is_empty() {
+        let request = client.request(AuthUserGetRequest { name: user.clone() });
+        match client
+            .call(AuthClient::new(first.channel.clone()).user_get(request))
+            .await
+        {
+            Ok(_) => return None,
+            Err(error) if error.contains("user name not found") => {}
+            Err(error) => {
+                return Some(format!(
+                    "the limit is set, but it is unknown whether the user exists: {error}"
+                ));
+            }
+        }
+    }
+    let members = Members {
+        client,
+        first,
+        endpoints,
+    };
+    match members.connections(&Selection { user, address }).await {
+        Ok(responses) => judge(limit, &responses),
+        Err(error) => judge(limit, &vec![(String::new(), Err(error))]),
+    }
+}
+
+/// For an address, or for a name that no user has. `responses` has the connections with that address or name.
+fn judge(limit: &Limit, responses: &Responses<Vec<OpenConnection>>) -> Option<String> {
+    let Limit { user, address, .. } = limit;
+    let mut connections = responses.iter().flat_map(|it| &it.1).flatten();
+    if connections
+        .clone()
+        .any(|it| it.users.is_empty() == user.is_empty())
+    {
+        return None;
+    }
+    let as_address = user
+        .parse::<IpAddr>()
+        .ok()
+        .or(user.parse::<SocketAddr>().ok().map(|it| it.ip()));
+    let (finding, remedy) = match (connections.find_map(|it| it.users.first()), as_address) {
+        (Some(name), _) => (
+            format!(
+                "each connection from {address} has a name, and this limit applies only to those without"
+            ),
+            format!("Use --for-user={}", shell::word(name)),
+        ),
+        (None, _) if user.is_empty() => (
+            format!("no connection is from {address}"),
+            "See `rusdctl clients`".into(),
+        ),
+        (None, as_address) => (
+            format!("no user or connection has the name {user:?}"),
+            as_address.map_or("See `rusdctl clients`".into(), |it| {
+                format!("For an address, use --for-address={it}")
+            }),
+        ),
+    };
+    let unknown = match responses.iter().any(|it| it.1.is_err()) {
+        true => " (the connections of some members are unknown)",
+        false => "",
+    };
+    Some(format!(
+        "the limit is set, but {finding}{unknown}. {remedy}"
+    ))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_warning_says_why_a_limit_applies_to_nobody() {
+        let judged = |user: &str, names: &[&[&str]], is_complete: bool| {
+            let address = if user.is_empty() { "192.0.2.1" } else { "" }.into();
+            let limit = Limit {
+                user: user.into(),
+                address,
+                ..Limit::default()
+            };
+            let connection = |names: &&[&str]| OpenConnection {
+                users: names.iter().map(ToString::to_string).collect(),
+                ..OpenConnection::default()
+            };
+            let mut responses = vec![("a".into(), Ok(names.iter().map(connection).collect()))];
+            responses.extend((!is_complete).then(|| ("b".into(), Err("refused".into()))));
+            judge(&limit, &responses)
+        };
+        assert_eq!(judged("app", &[&["app"]], false), None);
+        assert_eq!(judged("", &[&["app"], &[]], true), None);
+        for (warning, part) in [
+            (judged("ap", &[], true), "has the name \"ap\". See"),
+            (judged("ap", &[], false), "some members are unknown"),
+            (
+                judged("192.0.2.1:5", &[], true),
+                "use --for-address=192.0.2.1",
+            ),
+            (judged("", &[], true), "no connection is from 192.0.2.1"),
+            (judged("", &[&["a b"]], true), "Use --for-user='a b'"),
+        ] {
+            assert!(warning.as_ref().unwrap().contains(part), "{warning:?}");
+        }
+    }
+}
