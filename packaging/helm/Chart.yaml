@@ -2,7 +2,7 @@ apiVersion: v2
 name: rusd
 description: A replacement for etcd v3 that manages its own membership
 type: application
-version: 1.3.0
-appVersion: 1.3.0
+version: 2.0.0
+appVersion: 2.0.0
 kubeVersion: ">=1.27.0-0"
 keywords: [etcd, key-value, raft]
