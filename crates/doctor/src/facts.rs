@@ -39,6 +39,8 @@ pub struct Details {
     pub undialable: Vec<u64>,
     /// The IDs of the members to which a new connection fails because of a certificate.
     pub tls_refusals: Option<Vec<(u64, TlsRefusal)>>,
+    /// The IDs of the members that accept a socket, but answer no request over TLS in time.
+    pub tls_unverified: Vec<u64>,
     /// The IDs of the members in whose names it accepts requests without a signature.
     pub open_names: Vec<u64>,
     /// Whether its release admits a member that cannot be called back.

@@ -13,21 +13,24 @@ use std::io::ErrorKind;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// For each of two dials of a peer. Together they stay below the timeout of a member that asks for the facts.
-const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
+/// For the two dials of a peer. Together they stay below the timeout of a member that asks for the facts.
+const FIRST_TIMEOUT: Duration = Duration::from_millis(1500);
+const SECOND_TIMEOUT: Duration = Duration::from_secs(1);
 const URLS_MAX: usize = 8;
 
 /// The outcome of a new connection. Established streams survive a firewall, a stale DNS record and a new certificate.
 enum Dial {
     Succeeds,
-    Fails,
     Refused(TlsRefusal),
+    /// A socket opens, but no request has shown that the certificates are accepted.
+    Unverified,
+    Fails,
 }
 
 /// Requests a page, so that both ends verify each other with the files that they have now.
-async fn request_version(connector: &Connector, url: &EtcdUrl) -> Dial {
-    let request = dial::get(connector, url, "/version", Bytes::new(), DIAL_TIMEOUT);
-    match timeout(DIAL_TIMEOUT, request).await {
+async fn request_version(connector: &Connector, url: &EtcdUrl, within: Duration) -> Dial {
+    let request = dial::get(connector, url, "/version", Bytes::new(), within);
+    match timeout(within, request).await {
         Ok(Ok(_)) => Dial::Succeeds,
         Ok(Err(DialError::Connect(error))) if error.kind() == ErrorKind::InvalidData => {
             TlsRefusal::of_handshake(&error.to_string()).map_or(Dial::Fails, Dial::Refused)
@@ -40,12 +43,13 @@ async fn request_version(connector: &Connector, url: &EtcdUrl) -> Dial {
 
 async fn dial_url(connector: &Connector, url: EtcdUrl) -> Dial {
     // A peer logs a connection without a request as rejected, so a request comes first.
-    match request_version(connector, &url).await {
+    match request_version(connector, &url, FIRST_TIMEOUT).await {
         Dial::Succeeds => Dial::Succeeds,
         // A peer that stops also closes a connection, but only once.
-        Dial::Refused(_) => request_version(connector, &url).await,
+        Dial::Refused(_) => request_version(connector, &url, SECOND_TIMEOUT).await,
         // The peer may be busy. Its kernel then still accepts a socket.
-        Dial::Fails => match timeout(DIAL_TIMEOUT, connector.open_socket(&url, None)).await {
+        _ => match timeout(SECOND_TIMEOUT, connector.open_socket(&url, None)).await {
+            Ok(Ok(_)) if url.scheme().is_tls() => Dial::Unverified,
             Ok(Ok(_)) => Dial::Succeeds,
             _ => Dial::Fails,
         },
@@ -62,7 +66,8 @@ async fn dial_peer(connector: &Connector, urls: &[String], is_connected: bool) -
     let rank = |it: &Dial| match it {
         Dial::Succeeds => 0,
         Dial::Refused(_) => 1,
-        Dial::Fails => 2,
+        Dial::Unverified => 2,
+        Dial::Fails => 3,
     };
     let outcomes = join_all(dials).await;
     outcomes.into_iter().min_by_key(rank).unwrap_or(Dial::Fails)
@@ -83,6 +88,7 @@ pub(super) async fn all(shared: &Shared) -> Dials {
     for (id, is_connected, outcome) in outcomes.await {
         match outcome {
             Dial::Refused(refusal) => dials.refusals.push((id, refusal)),
+            Dial::Unverified => dials.unverified.push(id),
             Dial::Fails if is_connected => dials.undialable.push(id),
             Dial::Fails | Dial::Succeeds => {}
         }

@@ -51,7 +51,7 @@ func TestDoctorSeesAHalfDoneRotationAndAColdStart(t *testing.T) {
 		members := strings.ReplaceAll("m1 rusd healthy ?, m2 rusd healthy ?, m3 rusd healthy ?", "?", fmt.Sprint(status == 0))
 		h.Check(t, h.Until(h.Patience, func() error { return doctor(env, status, members, finding) }))
 	}
-	expect(0, "ok peer-trust: No member rejects")
+	expect(0, "ok peer-trust: No running member rejects")
 
 	fill(bundles[0], oldCA.CertFile, newCA.CertFile)
 	fill(bundles[2], oldCA.CertFile, newCA.CertFile)
@@ -72,7 +72,7 @@ func TestDoctorSeesAHalfDoneRotationAndAColdStart(t *testing.T) {
 	fill(serving[2], renewed.CertFile, renewed.KeyFile)
 	expect(1, "blocker peer-trust: of m3 is rejected by m2: x509: certificate signed by unknown authority")
 	fill(bundles[1], oldCA.CertFile, newCA.CertFile)
-	expect(0, "ok peer-trust: No member rejects")
+	expect(0, "ok peer-trust: No running member rejects")
 
 	for _, member := range m {
 		member.Kill()

@@ -308,6 +308,7 @@ pub fn restart(cluster: &Observed<'_>, member: &Member, findings: &[Finding]) ->
         )
     } else if let Some(reason) = super::one_sided::hinders_restart(cluster, member)
         .or_else(|| super::one_sided::hinders_handover(cluster, member))
+        .or_else(|| super::peer_trust::hinders_restart(cluster, member))
     {
         (false, reason)
     } else if member.is_leader() {

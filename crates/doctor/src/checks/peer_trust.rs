@@ -1,7 +1,7 @@
 //! Whether the members accept each other's present certificates. Their open connections do not show that.
 
 use super::{Findings, Observed, names};
-use crate::facts::TlsRefusal;
+use crate::facts::{Details, TlsRefusal};
 use crate::observed::Member;
 use crate::report::Level;
 
@@ -9,13 +9,32 @@ fn refusals<'a>(cluster: &'a Observed<'_>, of: &Member) -> Option<&'a [(u64, Tls
     cluster.details(of)?.tls_refusals.as_deref()
 }
 
+/// Another server may have taken the address of a member that is down.
+fn runs(cluster: &Observed<'_>, member: &Member) -> bool {
+    member.probe.is_ok() || cluster.is_connected(member)
+}
+
+fn is_unverified(cluster: &Observed<'_>, from: &Member, to: &Member) -> bool {
+    let details = cluster.details(from);
+    details.is_some_and(|it| it.tls_unverified.contains(&to.listed.id))
+}
+
+/// Why a healthy member may not be able to rejoin the healthy voters.
+pub(super) fn hinders_restart(cluster: &Observed<'_>, member: &Member) -> Option<String> {
+    let is_in_doubt = |it: &&Member| {
+        it.is_healthy()
+            && (is_unverified(cluster, member, it) || is_unverified(cluster, it, member))
+    };
+    let peers = names(cluster.voters().filter(is_in_doubt));
+    (member.is_healthy() && !peers.is_empty())
+        .then(|| format!("No new TLS connection with {peers} was completed. Run doctor again."))
+}
+
 /// Why `verifier` rejects the certificate of `owner`, in either direction of a connection.
 fn rejection<'a>(cluster: &'a Observed<'_>, verifier: &Member, owner: &Member) -> Option<&'a str> {
     let of_dial = |from: &Member, to: &Member| {
-        // Another server may have taken the address of a member that is down.
-        let runs = to.probe.is_ok() || cluster.is_connected(to);
         let mut all = refusals(cluster, from)?.iter();
-        Some(&all.find(|it| runs && it.0 == to.listed.id)?.1)
+        Some(&all.find(|it| runs(cluster, to) && it.0 == to.listed.id)?.1)
     };
     match (of_dial(verifier, owner), of_dial(owner, verifier)) {
         (Some(TlsRefusal::ByCaller(error)), _) => Some(error),
@@ -52,6 +71,17 @@ pub(super) fn handshakes(cluster: &Observed<'_>, found: &mut Findings) {
                 ),
             );
         }
+        let callers = names(cluster.members.iter().filter(|it| {
+            let fails = |it: &Details| it.undialable.contains(&owner.listed.id);
+            is_unverified(cluster, it, owner) || cluster.details(it).is_some_and(fails)
+        }));
+        if runs(cluster, owner) && !callers.is_empty() {
+            found.add(
+                Level::Unchecked,
+                format!("No new TLS connection from {callers} to {name} was completed in time."),
+                "Run doctor again when these members respond quickly.",
+            );
+        }
     }
     let reachable = cluster.reachable().map(|it| it.0);
     let unknown = names(reachable.filter(|it| refusals(cluster, it).is_none()));
@@ -59,8 +89,8 @@ pub(super) fn handshakes(cluster: &Observed<'_>, found: &mut Findings) {
         found.add(
             Level::Unchecked,
             format!("It is unknown whether {unknown} can open new TLS connections to all peers."),
-            "Compare the peer certificates and CA files. Only rusd after 1.3.0 reports this, to the root role.",
+            "Compare the peer certificates and CA files. Only rusd 2.0 or later reports this, to the root role.",
         );
     }
-    found.otherwise_ok("No member rejects the present peer certificate of another.");
+    found.otherwise_ok("No running member rejects the present peer certificate of another.");
 }

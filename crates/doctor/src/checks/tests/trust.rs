@@ -1,11 +1,19 @@
 //! Peers that reject each other's certificates.
 
 use super::*;
+use crate::facts::DetailsById;
 use crate::facts::TlsRefusal::{self, ByCaller, ByPeer};
 
 /// Each refusal is of a dial from the first member to the second.
-fn report(mut cluster: Cluster, refusals: &[(u64, u64, TlsRefusal)]) -> Report {
-    let mut details = details(&cluster);
+fn report(cluster: Cluster, refusals: &[(u64, u64, TlsRefusal)]) -> Report {
+    report_with(details(&cluster), cluster, refusals)
+}
+
+fn report_with(
+    mut details: DetailsById,
+    mut cluster: Cluster,
+    refusals: &[(u64, u64, TlsRefusal)],
+) -> Report {
     for member in &mut cluster.members {
         member.listed.peer_ur_ls = vec![format!("https://{}:2380", member.name())];
         let own = refusals.iter().filter(|it| it.0 == member.listed.id);
@@ -55,7 +63,7 @@ fn a_rejection_in_either_direction_forbids_every_restart() {
 #[test]
 fn members_that_do_not_report_are_unknown_and_hinder_nothing() {
     for (kinds, level, text) in [
-        (["rusd"; 3], Level::Ok, "No member rejects"),
+        (["rusd"; 3], Level::Ok, "No running member rejects"),
         (["3.7.1", "rusd", "rusd"], Unchecked, "whether m1 can"),
     ] {
         let report = report(of_kinds(&kinds), &[]);
@@ -68,5 +76,20 @@ fn members_that_do_not_report_are_unknown_and_hinder_nothing() {
 fn another_server_at_the_address_of_a_stopped_member_is_ignored() {
     let mut cluster = of_kinds(&["rusd", "rusd", "stopped"]);
     (1..=2).for_each(|id| replace_link(&mut cluster, id, 3, ""));
-    expect(&report(cluster, &[(1, 3, ByPeer)]), Level::Ok, "No member");
+    expect(
+        &report(cluster, &[(1, 3, ByPeer)]),
+        Level::Ok,
+        "No running member",
+    );
+}
+
+#[test]
+fn a_socket_without_a_handshake_is_unknown_and_forbids_the_restart_of_both_ends() {
+    let cluster = healthy(3);
+    let mut details = details(&cluster);
+    details.get_mut(&1).unwrap().tls_unverified = vec![3];
+    let report = report_with(details, cluster, &[]);
+    expect(&report, Unchecked, "from m1 to m3");
+    let can_restart = Vec::from_iter(report.members.iter().map(|it| it.can_restart));
+    assert_eq!(can_restart, [false, true, false]);
 }

@@ -117,7 +117,7 @@ impl Api {
         details.dead_peer_urls = Some(dead_peer_urls);
         details.peer_faults = peers.peer_faults();
         (details.undialable, details.knows_admission) = (dials.undialable, true);
-        details.tls_refusals = Some(dials.refusals);
+        (details.tls_refusals, details.tls_unverified) = (Some(dials.refusals), dials.unverified);
         details.open_names = peers.unsigned_members();
         details.other_tokens = other_tokens.unwrap_or_default();
         details.membership = self.steering.get().map(|it| it.status());

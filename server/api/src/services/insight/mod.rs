@@ -34,6 +34,8 @@ pub struct Dials {
     pub undialable: Vec<u64>,
     /// The members with which TLS fails.
     pub refusals: Vec<(u64, TlsRefusal)>,
+    /// The members that accept a socket, but answer no request over TLS in time.
+    pub unverified: Vec<u64>,
 }
 
 /// Observes all members. The peer transport implements it.
