@@ -186,6 +186,8 @@ impl Listing {
                 "\nPage {number} of {pages}. The next is --page={}.\n",
                 number + 1
             );
+        } else if number > pages {
+            output += &format!("\nThe last page is --page={pages}.\n");
         } else if number > 1 {
             output += &format!("\nPage {number} of {pages}.\n");
         }

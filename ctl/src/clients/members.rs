@@ -35,7 +35,7 @@ pub fn explained(error: String) -> String {
         "it runs etcd, which does not list its connections".into()
     } else if error.contains("unknown method") {
         "it runs rusd 1.3.0 or older, which does not list its connections".into()
-    } else if error.contains("permission denied") || error.contains("user name is empty") {
+    } else if error.contains("permission denied") || error.contains("etcdserver: user name") {
         format!("{error}: this needs a --user with the root role")
     } else {
         error
@@ -67,6 +67,13 @@ impl Members<'_> {
             .iter()
             .map(|(name, it)| Some(format!("member {name}: {}", it.as_ref().err()?)));
         match errors.collect::<Option<Vec<_>>>() {
+            Some(errors)
+                if responses
+                    .iter()
+                    .all(|it| it.1.as_ref().err() == responses[0].1.as_ref().err()) =>
+            {
+                Err(errors.into_iter().take(1).collect())
+            }
             Some(errors) => Err(errors.join("; ")),
             None => Ok(responses),
         }

@@ -1,49 +1,58 @@
 //! Warns of a limit that applies to nobody. The limit stays, because its client may connect later.
 
 use super::Session;
+use crate::Result;
 use crate::clients::members::{Members, Responses, Selection};
-use rusd_proto::etcdserverpb::{AuthUserGetRequest, auth_client::AuthClient};
+use rusd_proto::etcdserverpb::{AuthStatusRequest, AuthUserGetRequest, auth_client::AuthClient};
 use rusd_proto::rusdpb::{Limit, OpenConnection};
 use rusd_proto::shell;
 use std::net::{IpAddr, SocketAddr};
 
 pub async fn warning(session: &Session, limit: &Limit) -> Option<String> {
+    if !limit.prefix.is_empty() {
+        return None;
+    }
+    let finding = find(session, limit).await;
+    let finding =
+        finding.unwrap_or_else(|error| Some(format!("it is unknown whom it limits: {error}")));
+    Some(format!("the limit is set, but {}", finding?))
+}
+
+/// With authentication, each request that a limit counts has a user. Without it, only a certificate gives a name.
+async fn find(session: &Session, limit: &Limit) -> Result<Option<String>> {
     let Session {
         client,
         first,
         endpoints,
     } = session;
     let (user, address) = (limit.user.clone(), limit.address.clone());
-    if !limit.prefix.is_empty() {
-        return None;
+    let mut auth = AuthClient::new(first.channel.clone());
+    let status = auth.auth_status(client.request(AuthStatusRequest {}));
+    if !client.call(status).await?.enabled {
+        let members = Members {
+            client,
+            first,
+            endpoints,
+        };
+        let responses = members.connections(&Selection { user, address }).await?;
+        return Ok(judge(limit, &responses));
     }
-    if !user.is_empty() {
-        let request = client.request(AuthUserGetRequest { name: user.clone() });
-        match client
-            .call(AuthClient::new(first.channel.clone()).user_get(request))
-            .await
-        {
-            Ok(_) => return None,
-            Err(error) if error.contains("user name not found") => {}
-            Err(error) => {
-                return Some(format!(
-                    "the limit is set, but it is unknown whether the user exists: {error}"
-                ));
-            }
-        }
+    if user.is_empty() {
+        let finding = "it limits nobody while authentication is on. Use --for-user";
+        return Ok(Some(format!(
+            "{finding}: `rusdctl clients --for-address={address}` shows the users"
+        )));
     }
-    let members = Members {
-        client,
-        first,
-        endpoints,
-    };
-    match members.connections(&Selection { user, address }).await {
-        Ok(responses) => judge(limit, &responses),
-        Err(error) => judge(limit, &vec![(String::new(), Err(error))]),
+    let request = client.request(AuthUserGetRequest { name: user.clone() });
+    match client.call(auth.user_get(request)).await {
+        Err(error) if error.contains("user name not found") => Ok(Some(format!(
+            "no user has the name {user:?}. `rusdctl clients` shows the users"
+        ))),
+        found => found.map(|_| None),
     }
 }
 
-/// For an address, or for a name that no user has. `responses` has the connections with that address or name.
+/// For a cluster without authentication. `responses` has the connections with the address or the name.
 fn judge(limit: &Limit, responses: &Responses<Vec<OpenConnection>>) -> Option<String> {
     let Limit { user, address, .. } = limit;
     let mut connections = responses.iter().flat_map(|it| &it.1).flatten();
@@ -69,7 +78,7 @@ fn judge(limit: &Limit, responses: &Responses<Vec<OpenConnection>>) -> Option<St
             "See `rusdctl clients`".into(),
         ),
         (None, as_address) => (
-            format!("no user or connection has the name {user:?}"),
+            format!("authentication is off, and no connection's certificate has the name {user:?}"),
             as_address.map_or("See `rusdctl clients`".into(), |it| {
                 format!("For an address, use --for-address={it}")
             }),
@@ -79,9 +88,7 @@ fn judge(limit: &Limit, responses: &Responses<Vec<OpenConnection>>) -> Option<St
         true => " (the connections of some members are unknown)",
         false => "",
     };
-    Some(format!(
-        "the limit is set, but {finding}{unknown}. {remedy}"
-    ))
+    Some(format!("{finding}{unknown}. {remedy}"))
 }
 
 #[cfg(test)]

@@ -60,6 +60,7 @@ func TestRootSeesAndClosesTheConnectionsOfOneClient(t *testing.T) {
 		h.Need(auth.UserAdd(t.Context(), &pb.AuthUserAddRequest{Name: name, Password: "secret"}))(t)
 		h.Need(auth.UserGrantRole(t.Context(), &pb.AuthUserGrantRoleRequest{User: name, Role: "root"}))(t)
 	}
+	h.Need(auth.UserAdd(t.Context(), &pb.AuthUserAddRequest{Name: "shared\x1b[2J", Password: "secret"}))(t)
 	h.Need(auth.AuthEnable(t.Context(), &pb.AuthEnableRequest{}))(t)
 	logIn := func(at *h.Member, name string) (*grpc.ClientConn, context.Context) {
 		h.Check(t, at.CatchUp(m[0]))
@@ -120,8 +121,16 @@ func TestRootSeesAndClosesTheConnectionsOfOneClient(t *testing.T) {
 	if printed := g.expect(m[0], 0, "limit set --for-user=app"+rate+with(root)); strings.Contains(printed, "Warning") {
 		t.Fatal(printed)
 	}
-	g.expect(m[0], 0, "limit set --for-user=10.0.0.7"+rate+with(root), "no user or connection", "--for-address=10.0.0.7")
-	g.expect(m[0], 0, "limit set --for-address=127.0.0.1"+rate+with(root), "has a name")
+	// A connection that has made no call has only the name of its certificate, which no limit counts.
+	idle := h.Need(h.DialTLS(m[1].Addr, ca.Issue(t, "idle").Client()))(t)
+	defer idle.Close()
+	idle.Connect()
+	g.await(m[0], "clients"+with(root), "certificate idle")
+	g.expect(m[0], 0, "limit set --for-user=idle"+rate+with(root), `no user has the name "idle"`)
+	g.expect(m[0], 0, "limit set --for-address=127.0.0.1"+rate+with(root), "limits nobody while authentication is on")
+	if printed := g.expect(m[0], 0, "clients close --for-user=idle"+with(root), "m2 1"); strings.Contains(printed, "--for-") {
+		t.Fatal(printed)
+	}
 }
 
 func TestTheClientsOfAMemberThatGivesNoListAreUnknown(t *testing.T) {
@@ -140,6 +149,7 @@ func TestALimitByAddressHoldsForClientsWithoutAName(t *testing.T) {
 	g := startGoverned(t, ofRusd())
 	m := g.Members[0]
 	g.expect(m, 0, "limit set --for-address=192.0.2.1 --bytes-per-second=1", "no connection is from 192.0.2.1")
+	g.expect(m, 0, "limit set --for-user=192.0.2.1 --bytes-per-second=1", "authentication is off", "--for-address=192.0.2.1")
 	large := "/" + strings.Repeat("k", 100_000)
 	h.Check(t, g.put(m, large))
 	h.Check(t, g.put(m, large))

@@ -195,7 +195,7 @@ pub(super) const TABLE: &[Flag] = sections! {
             "Level of detail of the metrics: basic, or extensive to add gRPC latency histograms.";
         "listen-metrics-urls", Urls, "", Works, "URLs to listen on for metrics and health checks only.";
         "usage-tracking", Bool, "true", Works,
-            "Count requests by prefix and by client, for rusdctl top. Sizes by prefix do not depend on it.";
+            "Count requests by prefix and by client, for rusdctl top and clients. Sizes by prefix need no counts.";
         "usage-metrics", Uint(32), "0", Works,
             "Export this many of the top clients and prefixes as metrics, at most 100. They name keys and users, and \
              /metrics needs no login. 0: none.";

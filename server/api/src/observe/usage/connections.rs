@@ -6,6 +6,7 @@ use super::limit;
 use super::meter::{Meter, Padded, lock};
 use super::table::Open;
 use super::window::Epoch;
+use crate::auth::Authorizer;
 use crate::consensus::Consensus;
 use crate::own::invalid;
 use crate::{Api, Caller, Client, ConnectionId, PeerAddress, Rpc};
@@ -69,12 +70,19 @@ impl Api {
                 Ok(())
             };
             Consensus::of(&self.context).in_time(closed).await?;
-            let users = selected.iter().flat_map(|it| &it.users);
+            // With authentication, a limit counts only users. A connection without one has made no call yet.
+            let has_auth = Authorizer::of(&self.context)
+                .guard()
+                .views
+                .load()
+                .is_enabled();
+            let is_limitable = |it: &&Selected| !has_auth || it.kind == Client::User("").kind();
+            let limitable = || selected.iter().filter(is_limitable);
             Ok(DisconnectResponse {
                 header: Some(self.context.header()),
                 closed: selected.len() as u64,
-                users: some_of(users),
-                addresses: some_of(selected.iter().filter_map(Selected::nameless_address)),
+                users: some_of(limitable().flat_map(|it| &it.users)),
+                addresses: some_of(limitable().filter_map(Selected::nameless_address)),
             })
         })
         .await
