@@ -13,6 +13,8 @@ With PREWRITTEN=1, the newest segment of the log is prewritten. TMPDIR must be o
 
 With QUOTA=1, the prefix a/ has a quota with a bound on history. That needs rusdctl beside RUSD.
 
+With LIMIT=1, the address 127.0.0.1 has a rate limit. That needs rusdctl too.
+
 With RUSD_AUTO_MEMBERSHIP=true, the directory has a history ID and the intended members.
 
 If JOIN names an etcd binary, the member first replaces that etcd, and so keeps its version and apply mode. That etcd
@@ -50,6 +52,10 @@ PORT = int(os.environ.get("PORT", "23790"))
 CLIENT_URL, PEER_URL = f"http://127.0.0.1:{PORT}", f"http://127.0.0.1:{PORT + 1}"
 TIMEOUT_S = 120
 LEASE_TTL_S = 100_000
+POLICIES = {
+    "QUOTA": ["quota", "set", "a/", "--max-history-bytes=7"],
+    "LIMIT": ["limit", "set", "--for-address=127.0.0.1", "--bytes-per-second=7"],
+}
 
 
 class Member:
@@ -228,9 +234,9 @@ def make(binary: str, engine: str, ending: str, archive: Path) -> None:
             write_keys(member, "b")
             member.ctl("compaction", 7, "--physical")
             member.transaction(["del a/000", "put a/001 third"])
-            if os.environ.get("QUOTA"):
-                quota = ["quota", "set", "a/", "--max-history-bytes=7"]
-                subprocess.run([f"{binary}ctl", f"--endpoints={CLIENT_URL}", *member.login, *quota], check=True)
+            for variable, policy in POLICIES.items():
+                if os.environ.get(variable):
+                    subprocess.run([f"{binary}ctl", f"--endpoints={CLIENT_URL}", *member.login, *policy], check=True)
             (directory / "expected.txt").write_text("".join(f"{line}\n" for line in contents(member)))
         for file in member.data.rglob("*"):
             if file.is_file() and file.stat().st_size > 0:

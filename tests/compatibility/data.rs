@@ -211,6 +211,18 @@ async fn a_backup_archive_of_1_3_0_is_restored_whole() {
     restore_archive("da81d51c", &[]).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_of_2_0_0_open_whole() {
+    open_all("2.0.0", &["redb", "sled", "store"]).await;
+    open_all_logging("2.0.0/large", &["store"], &["loaded the key index"]).await;
+    open_all("2.0.0/admitted", &["store"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_archive_of_2_0_0_is_restored_whole() {
+    restore_archive("2.0.0", &[]).await;
+}
+
 /// A single member would also start without its lineage, so the test reads the log too.
 #[tokio::test(flavor = "multi_thread")]
 async fn directories_of_an_admitted_member_keep_their_lineage() {
@@ -298,6 +310,22 @@ async fn directories_with_a_bound_on_history_keep_it() {
     }
 }
 
+/// The limit applies only to clients without a name, so the test disables authentication.
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_with_a_limit_by_address_keep_it() {
+    for name in ["data-store-stopped.tar.gz", "data-store-killed.tar.gz"] {
+        let archive = PathBuf::from_iter([RELEASES, "address-limits-1", name]);
+        open(&archive, &[]).await;
+        let directory = extracted(&archive);
+        let server = Server::start(&directory.path().join("data"), &Options::default());
+        login(&server, "root").await.auth_disable().await.unwrap();
+        let mut client = server.client().await;
+        client.put("k", vec![0; 100_000], None).await.unwrap();
+        let refusal = client.put("k", "v", None).await.unwrap_err().to_string();
+        assert!(refusal.contains("for address 127.0.0.1"), "{refusal}");
+    }
+}
+
 /// They open without the flag too. With it, the member keeps its history, and moves to the test's peer URL.
 #[tokio::test(flavor = "multi_thread")]
 async fn directories_with_automatic_membership_keep_their_history() {
@@ -306,6 +334,7 @@ async fn directories_with_automatic_membership_keep_their_history() {
     keep_their_history("5e9ac2b2/membership").await;
     keep_their_history("0212d35a/membership").await;
     keep_their_history("da81d51c/membership").await;
+    keep_their_history("2.0.0/membership").await;
 }
 
 async fn keep_their_history(release: &str) {
