@@ -63,7 +63,7 @@ sources_of() {
         upgrade) $2 "${go[@]}" "${rust[@]}" "${upgrade[@]}" tests/cluster ;;
         go | floods)
             $2 "${go[@]}" "${rust[@]}" tests/{compatibility/releases,configurations,go} config packaging/{debian,helm/files} \
-                docs/{migrate,replacing,runbooks,tls}.md scripts/{azurite,clients,seaweedfs}.sh ':!tests/go/'{apiserver,helm,sweep}
+                docs/{migrate,production,replacing,runbooks,tls}.md scripts/{azurite,clients,seaweedfs}.sh ':!tests/go/'{apiserver,helm,sweep}
             ;;
         helm) $2 "${go[@]}" tests/go/helm config packaging docs/{helm,replacing}.md scripts/{helm,last-release}.sh ;;
         apiserver) $2 "${go[@]}" tests/go/apiserver docs/rollback.md scripts/helm.sh ;;

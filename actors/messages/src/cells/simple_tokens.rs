@@ -197,13 +197,18 @@ mod tests {
     fn a_04_a_session_ends_when_its_sign_out_could_go_unseen() {
         let tokens = SimpleTokens::default();
         tokens.issue(Index(1), "ann", "abc", 0);
-        let oldest = tokens.session(b"abc.0").unwrap();
+        let oldest = tokens.session(b"abc.0");
+        let is_signed_out = || oldest.as_ref().map(Session::is_signed_out);
         for n in 2..=TOKENS_MAX as u64 + 1 {
             tokens.issue(Index(n), "ann", "abc", n);
         }
-        assert!(!oldest.is_signed_out(), "other tokens are evicted first");
+        assert_eq!(
+            is_signed_out(),
+            Some(false),
+            "other tokens are evicted first"
+        );
         tokens.sign_out_all();
-        assert!(oldest.is_signed_out() && tokens.write().is_empty());
+        assert!(is_signed_out() == Some(true) && tokens.write().is_empty());
     }
 
     #[test]

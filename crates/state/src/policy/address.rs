@@ -2,7 +2,7 @@
 //!
 //! Release 1.3.0 therefore stores, lists and deletes such a limit like any other, and applies it to no request.
 
-use std::net::IpAddr;
+use core::net::IpAddr;
 
 use rusd_proto::rusdpb::Limit;
 use rusd_proto::{Code, EtcdError};

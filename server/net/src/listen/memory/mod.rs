@@ -239,11 +239,9 @@ impl Share {
             self.holds.notified().await;
             while parts.iter().any(|part| part.holds_any()) {
                 let before = self.moves.load(Ordering::Relaxed);
-                if tokio::time::timeout(STALL, self.closes.notified())
-                    .await
-                    .is_ok()
-                {
-                    return;
+                tokio::select! {
+                    () = tokio::time::sleep(STALL) => {}
+                    () = self.closes.notified() => return,
                 }
                 let moved = self.moves.load(Ordering::Relaxed) != before;
                 if !moved && let Some(part) = parts.iter().find(|part| part.withholds()) {
