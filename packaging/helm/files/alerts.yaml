@@ -23,7 +23,7 @@ groups:
         annotations:
           summary: A member is down.
           description: 'Members of "{{ $labels.job }}" that cannot be scraped: {{ $value }}. `rusdctl doctor` names them.'
-          runbook_url: docs/replacing.md
+          runbook_url: docs/reference/doctor.md#a-member-that-is-down
       - alert: rusdAllMembersDown
         # It ends after a day, because the cluster may have been removed.
         expr: count by (job) (max_over_time(rusd_member_waiting[1d])) unless count by (job) (rusd_member_waiting)
@@ -33,7 +33,7 @@ groups:
         annotations:
           summary: All members are down.
           description: 'No member of "{{ $labels.job }}" can be scraped.'
-          runbook_url: docs/reference/startup-errors.md
+          runbook_url: docs/reference/doctor.md#a-member-that-is-down
       - alert: rusdMemberWaiting
         expr: rusd_member_waiting > 0 and on (job) min by (job) (rusd_member_waiting) == 0
         for: 10m
@@ -170,18 +170,21 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A certificate or CA expires within 21 days.
+          summary: A certificate or CA expires within 21 days, or has expired.
           description: 'Renew the {{ $labels.endpoint }} {{ $labels.file }} file of {{ $labels.instance }}. `rusdctl doctor` has the date.'
-          runbook_url: docs/tls.md#rotating-and-revoking-certificates
+          runbook_url: docs/reference/doctor.md#certificate-metrics
       - alert: rusdCertificateExpiryImminent
-        expr: (rusd_tls_expiry_timestamp_seconds > 0) - time() < 3 * 86400
+        # A CA that expired over a day ago is probably a leftover in its bundle. Only the warning stays for it.
+        expr: >-
+          (rusd_tls_expiry_timestamp_seconds > 0) - time() < 3 * 86400
+          unless time() - rusd_tls_expiry_timestamp_seconds{file="ca"} > 86400
         for: 5m
         labels:
           severity: critical
         annotations:
           summary: A certificate or CA expires within 3 days, or has expired.
           description: 'Renew the {{ $labels.endpoint }} {{ $labels.file }} file of {{ $labels.instance }}. `rusdctl doctor` has the date.'
-          runbook_url: docs/tls.md#rotating-and-revoking-certificates
+          runbook_url: docs/reference/doctor.md#certificate-metrics
       - alert: rusdNoSpaceAlarm
         expr: max by (job) (etcd_debugging_server_alarms{alarm_type="NOSPACE"}) > 0
         labels:
@@ -209,8 +212,10 @@ groups:
           runbook_url: docs/runbooks.md#recovering-from-a-full-quota
       - alert: rusdHistoryNotCompacted
         # The revisions survive a restart, and the time of the last compaction does not.
+        # Only revisions that are a day old count, so a burst on an idle cluster has time to be compacted.
+        # Raise each 1d above a longer --auto-compaction-retention. Its period begins anew at a restart.
         expr: >-
-          max by (job) (etcd_debugging_mvcc_current_revision)
+          max by (job) (etcd_debugging_mvcc_current_revision offset 1d)
           - max by (job) (etcd_debugging_mvcc_compact_revision) > 10000
           and max by (job) (etcd_debugging_mvcc_compact_revision)
           == max by (job) (etcd_debugging_mvcc_compact_revision offset 1d)
@@ -221,7 +226,7 @@ groups:
           severity: warning
         annotations:
           summary: History grows, and was not compacted for a day.
-          description: '"{{ $labels.job }}" keeps {{ $value | humanize }} revisions. Set --auto-compaction-retention.'
+          description: '"{{ $labels.job }}" keeps {{ $value | humanize }} revisions that are over a day old.'
           runbook_url: docs/runbooks.md#compact-the-history
       - alert: rusdDiskShort
         expr: rusd_disk_short > 0
@@ -265,8 +270,8 @@ groups:
           severity: warning
         annotations:
           summary: A member is near its connection limit.
-          description: '{{ $labels.instance }} has {{ $value }} client connections. `rusdctl top` shows whose they are.'
-          runbook_url: docs/reference/limits.md
+          description: '{{ $labels.instance }} has {{ $value }} client connections. `rusdctl clients` shows whose they are.'
+          runbook_url: docs/reference/limits.md#too-many-connections
       - alert: rusdPolicyRejectsRequests
         expr: sum by (job, kind) (rate(rusd_policy_exceeded_total{mode="enforce"}[5m])) > 0
         for: 10m

@@ -146,7 +146,7 @@ func TestUndeleteWritesBackWhatItHasShown(t *testing.T) {
 	scrape := string(h.Need(io.ReadAll(response.Body))(t))
 	rules := h.Need(os.ReadFile(filepath.Join(h.Root(), "packaging", "helm", "files", "alerts.yaml")))(t)
 	names := regexp.MustCompile(`rusd_\w+`).FindAllString(string(rules), -1)
-	equal(t, "metrics in the alert rules", len(names), 33)
+	equal(t, "metrics in the alert rules", len(names), 34)
 	for _, name := range names {
 		equal(t, name, strings.Contains(scrape, "\n"+name), true)
 	}

@@ -143,9 +143,9 @@ tests:
   - name: history that is never compacted
     interval: 5m
     input_series:
-      - {series: 'etcd_debugging_mvcc_current_revision{job="growing",instance="a"}', values: 1+100x320}
+      - {series: 'etcd_debugging_mvcc_current_revision{job="growing",instance="a"}', values: 9900+100x320}
       - {series: 'etcd_debugging_mvcc_compact_revision{job="growing",instance="a"}', values: 0+0x320}
-      - {series: 'etcd_debugging_mvcc_current_revision{job="stopped",instance="a"}', values: 5000+100x320}
+      - {series: 'etcd_debugging_mvcc_current_revision{job="stopped",instance="a"}', values: 15000+100x320}
       - {series: 'etcd_debugging_mvcc_compact_revision{job="stopped",instance="a"}', values: 5000+0x320}
       - {series: 'etcd_debugging_mvcc_current_revision{job="well",instance="a"}', values: 50000+100x320}
       - {series: 'etcd_debugging_mvcc_compact_revision{job="well",instance="a"}', values: 0+100x320}
@@ -162,3 +162,33 @@ tests:
         exp_samples:
           - {value: 1, labels: '{job="growing",alertname="rusdHistoryNotCompacted"}'}
           - {value: 1, labels: '{job="stopped",alertname="rusdHistoryNotCompacted"}'}
+  - name: compaction that is on does not warn
+    interval: 5m
+    input_series:
+      # A burst after an idle day. With a retention of 1h, the next compaction comes up to two hours later.
+      - {series: 'etcd_debugging_mvcc_current_revision{job="burst",instance="a"}', values: 100+0x299 50000+0x40}
+      - {series: 'etcd_debugging_mvcc_compact_revision{job="burst",instance="a"}', values: 100+0x322 50000+0x17}
+      # The API server compacts every five minutes. The member b restarts, and reports 0 at first.
+      - {series: 'etcd_debugging_mvcc_current_revision{job="kubernetes",instance="a"}', values: 50000+20000x340}
+      - {series: 'etcd_debugging_mvcc_compact_revision{job="kubernetes",instance="a"}', values: 10000+20000x340}
+      - {series: 'etcd_debugging_mvcc_current_revision{job="kubernetes",instance="b"}', values: 0+0x340}
+      - {series: 'etcd_debugging_mvcc_compact_revision{job="kubernetes",instance="b"}', values: 0+0x340}
+    promql_expr_test:
+      - expr: count by (job, alertname) (count_over_time(ALERTS{alertstate="firing"}[28h]))
+        eval_time: 28h
+        exp_samples: []
+  - name: a CA that expired long ago pages nobody
+    interval: 5m
+    input_series:
+      - {series: 'rusd_tls_expiry_timestamp_seconds{job="old-root",instance="a",file="ca"}', values: 1+0x320}
+      - {series: 'rusd_tls_expiry_timestamp_seconds{job="just-expired",instance="a",file="ca"}', values: 86400+0x320}
+      - {series: 'rusd_tls_expiry_timestamp_seconds{job="own",instance="a",file="certificate"}', values: 1+0x320}
+    promql_expr_test:
+      - expr: count by (job, severity) (ALERTS{alertstate="firing"})
+        eval_time: 26h
+        exp_samples:
+          - {value: 1, labels: '{job="old-root",severity="warning"}'}
+          - {value: 1, labels: '{job="just-expired",severity="warning"}'}
+          - {value: 1, labels: '{job="just-expired",severity="critical"}'}
+          - {value: 1, labels: '{job="own",severity="warning"}'}
+          - {value: 1, labels: '{job="own",severity="critical"}'}
