@@ -47,8 +47,7 @@ use tokio::task::{JoinError, JoinHandle};
 use tokio::time::timeout;
 use tracing::info;
 
-/// A started member that has no leader after this time answers probes at its client URLs. Until then its clients wait
-/// in the kernel's backlog, which holds more of them.
+/// A started member that has no leader after this time answers probes at its client URLs.
 const QUORUM_WAIT: Duration = Duration::from_secs(3);
 
 /// Why a server that served well does not go on.

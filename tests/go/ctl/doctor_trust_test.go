@@ -1,6 +1,8 @@
 package ctl
 
 import (
+	"bufio"
+	"crypto/tls"
 	"fmt"
 	"io"
 	"net/http"
@@ -56,7 +58,7 @@ func TestDoctorSeesAHalfDoneRotationAndAColdStart(t *testing.T) {
 	fill(bundles[0], oldCA.CertFile, newCA.CertFile)
 	fill(bundles[2], oldCA.CertFile, newCA.CertFile)
 	fill(dialling[2], renewed.CertFile, renewed.KeyFile)
-	expect(1, "blocker peer-trust: of m3 is rejected by m2: see `rejected connection`")
+	expect(1, "blocker peer-trust: of m3 is rejected by m2: it closes new connections")
 	client := http.Client{Transport: &http.Transport{TLSClientConfig: old.Client()}, Timeout: h.Patience}
 	response := h.Need(client.Get(m[2].ClientURL + "/metrics"))(t)
 	defer response.Body.Close()
@@ -91,6 +93,20 @@ func TestDoctorSeesAHalfDoneRotationAndAColdStart(t *testing.T) {
 			"blocker endpoints: m2 at "+m[1].PeerURL+" (Connection refused",
 			"blocker endpoints: m3 at "+m[2].PeerURL+" (tls: failed to verify certificate")
 	}))
+	// More clients wait than the reserve for probes holds. A client that was disconnected would back off.
+	var waiting []*tls.Conn
+	for range 100 {
+		conn := h.Need(tls.Dial("tcp", m[0].Addr, old.Client()))(t)
+		defer conn.Close()
+		h.Need(io.WriteString(conn, "GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n"))(t)
+		waiting = append(waiting, conn)
+	}
 	fill(bundles[0], oldCA.CertFile, newCA.CertFile)
 	h.Check(t, m[0].WaitReady(h.StartTimeout))
+	for _, conn := range waiting {
+		h.Check(t, conn.SetDeadline(time.Now().Add(h.Patience)))
+		if response := h.Need(http.ReadResponse(bufio.NewReader(conn), nil))(t); response.StatusCode != http.StatusOK {
+			t.Fatal(response.Status)
+		}
+	}
 }

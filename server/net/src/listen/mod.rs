@@ -384,8 +384,9 @@ pub async fn serve_on<S: ConnectionService>(
             bound_unsent(stream, options.budget.clients.socket_unsent);
         }
         let (guard, serving, tls) = (open.clone(), serving.clone(), tls.clone());
-        let permit = match slot {
-            Slot::Regular(permit) => permit,
+        let (permit, holder) = match slot {
+            Slot::Regular(permit) => (permit, None),
+            Slot::Held(permit, reserve) => (permit, Some(reserve)),
             // It stays on this runtime, where an eviction closes it at once.
             Slot::Over(overflow) => {
                 let opening = Box::pin(handshake(tls, connection, peer));
@@ -405,10 +406,10 @@ pub async fn serve_on<S: ConnectionService>(
         place.shared().spawn(async move {
             let _open = (permit, guard);
             let served: BoxFuture<'static, ()> = match (tls, connection) {
-                (None, Connection::Tcp(io)) => Box::pin(serving(peer).run(io)),
+                (None, Connection::Tcp(io)) if holder.is_none() => Box::pin(serving(peer).run(io)),
                 (tls, connection) => {
                     // In a box, or every connection would have room for a handshake all its life.
-                    let opened = Box::pin(handshake(tls, connection, peer)).await;
+                    let opened = Box::pin(admit(tls, connection, peer, holder)).await;
                     let Some((io, peer)) = opened else { return };
                     Box::pin(serving(peer).run(io))
                 }
@@ -473,6 +474,20 @@ async fn next_connection(listener: &Listener) -> (Connection, Peer) {
 async fn pause_after(error: io::Error) {
     warn!(%error, "cannot accept a connection");
     tokio::time::sleep(ACCEPT_RETRY_PAUSE).await;
+}
+
+/// Completes TLS, and waits while `holder` holds clients.
+async fn admit(
+    tls: Option<Arc<Handshakes>>,
+    connection: Connection,
+    peer: Peer,
+    holder: Option<Arc<Reserve>>,
+) -> Option<(Box<dyn Stream>, Peer)> {
+    let (io, peer) = handshake(tls, connection, peer).await?;
+    match holder {
+        Some(reserve) => Some((reserve.hold(io).await?, peer)),
+        None => Some((io, peer)),
+    }
 }
 
 /// Completes TLS, if the listener has it. None if the connection is rejected.

@@ -3,6 +3,9 @@
 //! A listener with a reserve never stops accepting, because a probe would queue behind the clients in the backlog. A
 //! connection over the limit is served only if it is a probe. Any other gets no response until the limit has room, so
 //! that a client with several endpoints uses the others. When the reserve is full, its oldest connection is closed.
+//!
+//! A member that does not serve yet holds its clients. They wait within the limit, as they would in the backlog,
+//! because a client whose connection is closed backs off for longer each time.
 
 use super::guests::{Guest, Guests};
 use crate::tls::Stream;
@@ -12,12 +15,16 @@ use rusd_messages::Seldom;
 use rusd_messages::metrics::{counter, gauge};
 use rusd_process::MemoryUse;
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::timeout;
 use tracing::warn;
 
 /// Enough of a request line to recognize a probe.
 const PEEKED_BYTES: usize = 16;
+/// Nobody reads a held connection, so its close goes unseen. A dial of gRPC lasts at most 144 s by default.
+const HOLD_MAX: Duration = Duration::from_secs(150);
 
 static OPEN: LazyLock<IntGauge> = LazyLock::new(|| {
     gauge(
@@ -67,7 +74,7 @@ pub struct Reserve {
     /// Apart from `waiting`, so that only a probe can evict a probe.
     probing: Arc<Guests>,
     logged: Seldom,
-    /// While it is true, every connection is treated as over the limit.
+    /// While it is true, only probes are served.
     is_held: watch::Sender<bool>,
 }
 
@@ -75,6 +82,8 @@ pub struct Reserve {
 pub(super) enum Slot {
     /// The limit of its listener.
     Regular(Permit),
+    /// The same, while clients are held: see [`Reserve::hold`].
+    Held(Permit, Arc<Reserve>),
     /// The reserve.
     Over(Overflow),
 }
@@ -132,16 +141,17 @@ impl Reserve {
 
     /// The slot of a new connection. It waits only for an evicted connection to close.
     pub(super) async fn slot(self: &Arc<Self>) -> Option<Slot> {
-        if *self.is_held.borrow() {
-            return self.overflow().await;
-        }
+        let within = |permit| match *self.is_held.borrow() {
+            true => Slot::Held(Permit::new(permit, true), self.clone()),
+            false => Slot::Regular(Permit::new(permit, true)),
+        };
         if let Ok(held) = self.clients.clone().try_acquire_owned() {
-            return Some(Slot::Regular(Permit::new(held, true)));
+            return Some(within(held));
         }
         if let Ok(held) = self.extra.clone().try_acquire_owned()
             && MemoryUse::now().is_ample()
         {
-            return Some(Slot::Regular(Permit::new(held, true)));
+            return Some(within(held));
         }
         REACHED.inc();
         if let Some(times) = self.logged.due("limit", 1) {
@@ -153,15 +163,28 @@ impl Reserve {
                  connections, or raise the open file limit and the memory limit"
             );
         }
-        self.overflow().await
-    }
-
-    async fn overflow(self: &Arc<Self>) -> Option<Slot> {
         Some(Slot::Over(Overflow {
             guest: self.waiting.enter(),
             socket: self.sockets.clone().acquire_owned().await.ok()?,
             reserve: self.clone(),
         }))
+    }
+
+    /// Returns a probe at once, and another stream when clients are no longer held. The flag marks a probe.
+    async fn sort(&self, io: Box<dyn Stream>) -> Option<(Box<dyn Stream>, bool)> {
+        let mut io = BufReader::with_capacity(PEEKED_BYTES, io);
+        let first = io.fill_buf().await.ok().filter(|it| !it.is_empty())?;
+        let is_probe =
+            self.probes == Probes::All || first.strip_prefix(b"GET ").is_some_and(is_probe);
+        if !is_probe {
+            self.is_held.subscribe().wait_for(|it| !it).await.ok()?;
+        }
+        Some((Box::new(io), is_probe))
+    }
+
+    /// Returns the stream of a [`Slot::Held`] when it may be served.
+    pub(super) async fn hold(&self, io: Box<dyn Stream>) -> Option<Box<dyn Stream>> {
+        Some(timeout(HOLD_MAX, self.sort(io)).await.ok()??.0)
     }
 }
 
@@ -186,12 +209,10 @@ impl Overflow {
         } = self;
         let admission = async {
             let (io, peer) = opening.await?;
-            let mut io = BufReader::with_capacity(PEEKED_BYTES, io);
-            let first = io.fill_buf().await.ok().filter(|it| !it.is_empty())?;
-            if reserve.probes == Probes::All || first.strip_prefix(b"GET ").is_some_and(is_probe) {
+            let (io, is_probe) = reserve.sort(io).await?;
+            if is_probe {
                 return Some((io, peer, None));
             }
-            reserve.is_held.subscribe().wait_for(|it| !it).await.ok()?;
             let held = reserve.clients.clone().acquire_owned().await.ok()?;
             Some((io, peer, Some(Permit::new(held, true))))
         };
@@ -201,7 +222,7 @@ impl Overflow {
             () = guest.leaves() => return None,
         };
         drop(guest);
-        let served = serve(Box::new(io), peer);
+        let served = serve(io, peer);
         if permit.is_some() {
             drop(socket);
             served.await;
