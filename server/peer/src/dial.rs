@@ -46,7 +46,7 @@ pub enum DialError {
     #[error(transparent)]
     Connect(#[from] io::Error),
     /// The connection broke, or what came is not HTTP.
-    #[error(transparent)]
+    #[error("{}", std::error::Error::source(.0).unwrap_or(.0))]
     Http(#[from] hyper::Error),
     /// What it says is too long, or breaks off.
     #[error("cannot read the response: {0}")]

@@ -265,7 +265,13 @@ pub fn restart(cluster: &Observed<'_>, member: &Member, findings: &[Finding]) ->
             .iter()
             .any(|it| it.level == Level::Blocker && it.check == check)
     };
-    let counts = format!("Healthy voters without it: {remaining}. The quorum is {quorum}.");
+    let mut counts = format!("Healthy voters without it: {remaining}. The quorum is {quorum}.");
+    if findings
+        .iter()
+        .any(|it| it.level == Level::Unchecked && it.check == "peer-trust")
+    {
+        counts += " Not all peer certificates were checked.";
+    }
     let unknown = names(
         cluster
             .voters()

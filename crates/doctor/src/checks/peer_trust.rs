@@ -38,7 +38,9 @@ fn rejection<'a>(cluster: &'a Observed<'_>, verifier: &Member, owner: &Member) -
     };
     match (of_dial(verifier, owner), of_dial(owner, verifier)) {
         (Some(TlsRefusal::ByCaller(error)), _) => Some(error),
-        (_, Some(TlsRefusal::ByPeer)) => Some("see `rejected connection` in the log"),
+        (_, Some(TlsRefusal::ByPeer)) => {
+            Some("it closes new connections, see `rejected connection` in its log")
+        }
         _ => None,
     }
 }
@@ -46,6 +48,29 @@ fn rejection<'a>(cluster: &'a Observed<'_>, verifier: &Member, owner: &Member) -
 fn has_peer_tls(member: &Member) -> bool {
     let mut urls = member.listed.peer_ur_ls.iter();
     urls.any(|it| it.starts_with("https:") || it.starts_with("unixs:"))
+}
+
+fn remedy(error: &str, verifiers: &[&Member], owner: &str) -> String {
+    let all = names(verifiers.iter().copied());
+    if error.contains("has expired or is not yet valid") {
+        return format!("Check the clock of {all}, or renew the certificate of {owner}.");
+    }
+    let etcd = names(
+        verifiers
+            .iter()
+            .copied()
+            .filter(|it| it.kind() == Some("etcd")),
+    );
+    let restart = match etcd.is_empty() {
+        true => "Neither needs a restart".into(),
+        false => format!(
+            "etcd reads its CA file only at its start, so a new CA needs a restart of {etcd}"
+        ),
+    };
+    format!(
+        "Add its CA to the --peer-trusted-ca-file of {all}, or give {owner} a valid certificate that names its \
+         address. {restart}. See docs/tls.md."
+    )
 }
 
 pub(super) fn handshakes(cluster: &Observed<'_>, found: &mut Findings) {
@@ -58,17 +83,14 @@ pub(super) fn handshakes(cluster: &Observed<'_>, found: &mut Findings) {
             rejection(cluster, verifier, owner).map(str::to_owned)
         });
         for (error, verifiers) in rejections.0 {
-            let verifiers = names(verifiers);
+            let (remedy, verifiers) = (remedy(&error, &verifiers, &name), names(verifiers));
             found.add(
                 Level::Blocker,
                 format!(
                     "The peer certificate of {name} is rejected by {verifiers}: {error}. A connection between them \
                      cannot be opened again, as after a restart."
                 ),
-                format!(
-                    "Add its CA to the --peer-trusted-ca-file of {verifiers}, or give {name} a valid certificate \
-                     that names its address. Neither needs a restart. See docs/tls.md."
-                ),
+                remedy,
             );
         }
         let callers = names(cluster.members.iter().filter(|it| {

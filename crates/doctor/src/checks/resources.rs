@@ -241,11 +241,11 @@ pub fn certificates(cluster: &Observed<'_>, found: &mut Findings) {
                 "The certificate \"{}\" of {place} {verb} at {date}.",
                 certificate.subject
             );
-            found.add(
-                level,
-                message,
-                "Renew the certificate and replace its file.",
-            );
+            let remedy = match chain.has_leaf {
+                true => "Renew the certificate and replace its file.",
+                false => "Renew the CA and replace its file. Remove it if it is no longer used.",
+            };
+            found.add(level, message, remedy);
         }
     }
     found.otherwise_ok(match first {

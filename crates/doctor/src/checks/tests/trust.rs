@@ -42,7 +42,7 @@ fn a_rejection_in_either_direction_forbids_every_restart() {
         ),
         (
             vec![(3, 1, ByPeer)],
-            "of m3 is rejected by m1: see `rejected connection`",
+            "of m3 is rejected by m1: it closes new connections",
         ),
         (
             vec![
@@ -92,4 +92,18 @@ fn a_socket_without_a_handshake_is_unknown_and_forbids_the_restart_of_both_ends(
     expect(&report, Unchecked, "from m1 to m3");
     let can_restart = Vec::from_iter(report.members.iter().map(|it| it.can_restart));
     assert_eq!(can_restart, [false, true, false]);
+}
+
+#[test]
+fn the_remedy_fits_the_error_and_the_verifier() {
+    let expired = ByCaller("x509: certificate has expired or is not yet valid".into());
+    for (refusal, remedy) in [
+        ((2, 3, expired), "Check the clock of m2"),
+        ((3, 1, ByPeer), "needs a restart of m1"),
+        ((3, 2, ByPeer), "Neither needs a restart"),
+    ] {
+        let report = report(of_kinds(&["3.7.1", "rusd", "rusd"]), &[refusal]);
+        let text = format!("{:?}", report.findings);
+        assert!(text.contains(remedy), "{text}");
+    }
 }
