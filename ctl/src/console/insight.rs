@@ -23,6 +23,8 @@ use tonic::metadata::AsciiMetadataValue;
 const HANDSHAKES_INTERVAL: Duration = Duration::from_secs(600);
 /// The least time between two logins while a member keeps rejecting the token.
 const LOGIN_INTERVAL: Duration = Duration::from_secs(10);
+/// The same for asking a page for its password. The page that was asked last may have been closed.
+const PROMPT_INTERVAL: Duration = Duration::from_secs(60);
 
 type Observed = (Cluster, DetailsById);
 
@@ -156,9 +158,13 @@ impl Insight {
     }
 
     /// A member forgets its simple tokens when it restarts, while the others still accept them. If a new login has not
-    /// helped, the rejection is a finding. The page is then not asked for the password again.
+    /// helped, the rejection is a finding.
     fn needs_login(&self, observed: &Observed, is_page_token: bool) -> bool {
-        let is_due = |at: Instant| !is_page_token && at.elapsed() >= LOGIN_INTERVAL;
+        let interval = match is_page_token {
+            true => PROMPT_INTERVAL,
+            false => LOGIN_INTERVAL,
+        };
+        let is_due = |at: Instant| at.elapsed() >= interval;
         let is_needed = rejects_token(observed) && self.last_login.get().is_none_or(is_due);
         if is_needed {
             self.last_login.set(Some(Instant::now()));
