@@ -53,8 +53,8 @@ test("usage has a treemap to click into, the load, and quotas with their headroo
   });
 });
 
-test("a watch shows changes, filters, pauses, and misses nothing while its tab is hidden", () =>
-  at("#/watch?prefix=/live/", async (page) => {
+test("a watch shows changes, filters, pauses, and misses nothing while its tab is hidden", async () => {
+  const body = async (page) => {
     await see(page, /^Live$/);
     await client.put("/live/a", "<i>first");
     await client.put("/elsewhere", "unwatched");
@@ -88,7 +88,10 @@ test("a watch shows changes, filters, pauses, and misses nothing while its tab i
     await setHidden(page, false);
     await see(page, "Events may have been missed.");
     await row(page, "/live/kept").waitFor();
-  }));
+  };
+  // The page looks up its last event, which was compacted.
+  await at("#/watch?prefix=/live/", body, { refused: [/^400 \/v3\/kv\/range/] });
+});
 
 test("a lease counts down, and lists its keys", () =>
   at("#/leases", async (page) => {
