@@ -6,8 +6,8 @@ import { rmSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { after, before, test } from "node:test";
 import { promisify } from "node:util";
-import { click, launch, row, see, setHidden, visit, withPage } from "./support/browser.js";
-import { nextAddress, RUSD, scratch, startCluster, until } from "./support/servers.js";
+import { click, launch, row, see, setHidden, signIn, visit, withPage } from "./support/browser.js";
+import { Client, nextAddress, passwordOf, RUSD, scratch, startCluster, startProxy, until } from "./support/servers.js";
 
 let browser;
 before(async () => (browser = await launch()));
@@ -56,6 +56,17 @@ test("a watch says that the cluster was restored, even if the revision has passe
     for (const key of ["/unseen/1", "/unseen/2"]) await client.put(key, "v");
     await setHidden(page, false);
     await see(page, /The cluster was restored.*after revision 4\./);
+
+    // No event either, so only the shorter log shows it. A grant adds an entry, but no revision.
+    for (let i = 0; i < 10; i++) await client.call("lease/grant", { TTL: 3600 });
+    await visit(page, "#/watch?prefix=/quiet/");
+    await page.getByText("was restored").waitFor({ state: "detached" });
+    await see(page, /^Live$/);
+    await setHidden(page, true);
+    await restart(restore);
+    for (const key of ["/quiet/1", "/other/1", "/other/2"]) await client.put(key, "v");
+    await setHidden(page, false);
+    await see(page, /The cluster was restored.*after revision 5\./);
   });
 });
 
@@ -87,6 +98,44 @@ test("a frozen member is unknown within 10 s of the page's clock, in every view"
     await see(page, /This member does not answer\..*this page may be out of date/);
     await thaw(page, /^Live$/);
     await page.getByText("out of date").waitFor({ state: "detached" });
+  });
+});
+
+test("through rusdctl, a change of member ends the verdict before the next checks do", async (t) => {
+  const { members, stop } = await startCluster();
+  const proxy = startProxy(members);
+  t.after(() => Promise.all([proxy.stop(), stop()]));
+  await withPage(browser, { url: await proxy.nextUrl() }, async (page) => {
+    await see(page, "1 of 1 member healthy");
+    let id = 0;
+    const status = () => ({ json: { leader: "1", header: { member_id: String(++id) } } });
+    await page.route("**/insight/doctor", () => {});
+    await page.route("**/maintenance/status", (route) => route.fulfill(status()));
+    await see(page.locator(".verdict"), "The checks are running again.");
+    await see(row(page, "solo"), "Unknown");
+  });
+});
+
+test("through rusdctl, an expired login is shown, and is not tried again and again", async (t) => {
+  const { url, client, members, stop } = await startCluster();
+  await client.enableAuth();
+  const proxy = startProxy(members);
+  t.after(() => Promise.all([proxy.stop(), stop()]));
+  const prepare = (page) => page.clock.install();
+  await withPage(browser, { url: `${await proxy.nextUrl()}#/access`, prepare, refused: [/^40[01] /] }, async (page) => {
+    const listing = page.waitForRequest((it) => it.url().endsWith("/role/list"));
+    await signIn(page, "root");
+    await see(page, "Every key, and all administration");
+    await new Client(url, (await listing).headers().authorization).call("rusd/session/end");
+    await see(page, /The login is no longer valid\..*may be out of date/);
+    const sent = [];
+    page.on("request", (request) => sent.push(request.url()));
+    await page.clock.runFor(10_000);
+    await click(page, "Sign in again");
+    await page.getByLabel("Password").fill(passwordOf("root"));
+    assert.deepEqual(sent, []);
+    await click(page, "Sign in");
+    await page.getByText("no longer valid").waitFor({ state: "detached" });
   });
 });
 

@@ -34,14 +34,14 @@ test("a version from before a compaction is compared, opened and restored, but n
     await click(page, "Restore this version");
     const dialog = page.getByRole("dialog");
     await see(dialog.locator(".diff-line.delete"), "second");
-    await client.put("/old", "third");
+    await client.call("kv/compaction", { revision: await client.put("/old", "third") });
     await click(dialog, "Restore");
     await see(dialog, "Conflict: the key was changed meanwhile.");
     await see(dialog.locator(".diff-line.delete"), "third");
     assert.equal(await stored("/old"), "third");
     await assertAccessible(page);
     await click(dialog, "Restore");
-    await see(page, "Restored.");
+    await see(page, /^Restored\.$/);
     assert.equal(await stored("/old"), "first");
     await visit(page, `#/keys?key=/old&rev=${gone}`);
     await see(page, "That revision was compacted.");
@@ -94,6 +94,9 @@ test("deleted keys are listed on demand, and restored with the lease that remain
     await see(page, /^105 deletions in/);
     await see(page, "Showing the newest 100.");
     assert.equal(await page.locator(".detail tbody tr").count(), 100);
+    await visit(page, "#/keys?prefix=/lost/&tab=deleted&depth=1");
+    await see(page, /^101 deletions in/);
+    assert.equal(await page.getByText("Search further back").count(), 0);
   });
 
   const proxy = startProxy(cluster.members, "--read-only");
@@ -102,6 +105,40 @@ test("deleted keys are listed on demand, and restored with the lease that remain
     await see(page, /^1 deletion in/);
     assert.equal(await page.getByRole("button", { name: "Restore" }).count(), 0);
   });
+});
+
+test("a search that runs out of time says so, and a shorter one finds the newest deletion", async () => {
+  for (let i = 0; i < 10; i++) await client.put("/slow", "");
+  await remove("/slow");
+  const prepare = (page) => page.clock.install();
+  await withPage(browser, { url: `${cluster.url}/ui/#/keys?prefix=/slow`, prepare }, async (page) => {
+    let hold;
+    const held = new Promise((resolve) => (hold = resolve));
+    await page.route("**/v3/watch", hold, { times: 1 });
+    await click(page, "Deleted keys", "link");
+    await held;
+    await page.clock.fastForward(20_000);
+    await see(page, "The search ran out of time.");
+    await click(page, "Search only the newest revisions", "link");
+    await click(row(page, "slow"), "Restore");
+    await see(page.getByRole("dialog"), "The value is empty.");
+  });
+});
+
+test("a conflict after a write without an answer does not deny that write", async () => {
+  const rev = await client.put("/doubt", "old");
+  await client.put("/doubt", "new");
+  const body = async (page) => {
+    const dialog = page.getByRole("dialog");
+    await page.route("**/v3/kv/txn", (route) => route.fetch().then(() => route.abort()), { times: 1 });
+    await click(page, "Restore this version");
+    await click(dialog, "Restore");
+    await see(dialog, "The change may have been applied.");
+    await click(dialog, "Restore");
+    await see(dialog, /Conflict.*An earlier attempt got no answer/);
+    assert.equal(await stored("/doubt"), "old");
+  };
+  await at(`#/keys?key=/doubt&rev=${rev}`, body, [/^ERR_FAILED/]);
 });
 
 test("each change inside a long line is marked and in view", async () => {
@@ -135,7 +172,7 @@ test("the editor says what happens to the lease after a conflict", async () => {
     await click(page, "Overwrite");
     await see(page, "The key will have no lease, so it will not expire.");
     await click(page, "Create again");
-    await see(page, "Saved.");
+    await see(page, /^Saved\.$/);
     assert.deepEqual([await stored("/again"), (await client.get("/again")).lease], ["v", undefined]);
   });
 });
@@ -176,14 +213,14 @@ test("a long list of a lease shows its age, and a revoke shows the keys that go"
     await click(page, "Revoke");
     const dialog = page.getByRole("dialog");
     await see(dialog, "203 keys");
-    await client.put("/held/000", "v", ID);
+    await client.put("/held/last", "v", ID);
     await click(dialog, "Revoke");
     await see(dialog, "Conflict: keys were attached meanwhile.");
-    await see(dialog, /^\/held\/000$/);
+    await see(dialog, /^\/held\/last$/);
     assert.equal(await client.count("/held/"), 204);
     await assertAccessible(page);
     await click(dialog, "Revoke");
-    await see(page, "Revoked.");
+    await see(page, /^Revoked\.$/);
     assert.equal(await client.count("/held/"), 0);
   };
   const prepare = (page) => page.clock.install();
@@ -202,7 +239,7 @@ test("a full database and a full quota of a prefix are explained", async () => {
     await alarm("ACTIVATE");
     await page.getByRole("dialog").getByLabel("Key", { exact: true }).fill("/elsewhere");
     await click(page, "Create");
-    await see(page, /The database is full\..*compact.*etcdctl alarm disarm/);
+    await see(page, /The database is full\..*compact.*defragment.*etcdctl alarm disarm/);
   };
   await at("#/keys?prefix=/full/", body, [/^429 /]).finally(() => alarm("DEACTIVATE"));
 });

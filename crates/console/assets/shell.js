@@ -71,7 +71,9 @@ function contactNotice() {
   if (!contact.problem) return null;
   const { title, advice } = explain(contact.problem);
   const age = `The cluster’s state has been unknown since ${clock(contact.since)}, so this page may be out of date.`;
-  return notice("warning", title, sentence(`${advice} ${age}`));
+  // Declining signs out, so there is no error to show.
+  const signIn = contact.problem.needsLogin && button("Sign in again", () => credentials.renew().catch(() => {}));
+  return notice("warning", title, sentence(`${advice} ${age} `), signIn);
 }
 
 /** @param {KeyboardEvent} event */

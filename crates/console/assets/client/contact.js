@@ -1,7 +1,7 @@
 // Checks that the member still answers and has a leader. Without that, what a view shows may be out of date.
 
 import { poll, sleep, untilVisible } from "../lib/poll.js";
-import { ApiError, callOnce, isUnanswered } from "./http.js";
+import { ApiError, callOnce, credentials, isUnanswered } from "./http.js";
 import { identity } from "./identity.js";
 
 /** Their sum is the longest that a frozen member goes unnoticed. */
@@ -29,8 +29,8 @@ async function check(signal) {
     const { leader, header } = await callOnce("maintenance/status", {}, options);
     return leader ? { member: header.member_id } : noLeader;
   } catch (error) {
-    // A refusal is an answer.
-    return error instanceof ApiError && isUnanswered(error) ? { problem: error } : {};
+    // Any other refusal is an answer.
+    return error instanceof ApiError && (isUnanswered(error) || error.needsLogin) ? { problem: error } : {};
   }
 }
 
@@ -44,9 +44,16 @@ export async function keepContact(signal) {
   await untilVisible(signal);
   /** @type {string | undefined} */
   let used;
+  /** @type {string | undefined} Each further check with this token would be a failed call, which `doctor` warns of. */
+  let expired;
   await poll(signal, INTERVAL_MS, async () => {
-    const { problem, member } = await check(signal);
+    const { token } = credentials;
+    if (token === expired) return;
+    let { problem, member } = await check(signal);
+    // A request that races with a change of users or roles is refused once.
+    if (problem?.needsLogin) ({ problem, member } = await check(signal));
     if (signal.aborted) return;
+    expired = problem?.needsLogin ? token : undefined;
     const hasChanged = problem?.message !== contact.problem?.message || (used && member !== used);
     used = member;
     Object.assign(contact, { problem, since: problem ? contact.since : Date.now() });

@@ -16,8 +16,8 @@
 /** @typedef {{permType?: "READ" | "WRITE" | "READWRITE", key?: string, range_end?: string}} Permission */
 /** @typedef {{ID: string, name?: string, clientURLs?: string[], isLearner?: boolean}} ListedMember */
 /**
- * @typedef {{header: Header, version?: string, leader?: string, raftTerm?: string, dbSize?: string,
- *   dbSizeInUse?: string, dbSizeQuota?: string, errors?: string[]}} Status
+ * @typedef {{header: Header, version?: string, leader?: string, raftTerm?: string, raftIndex?: string,
+ *   dbSize?: string, dbSizeInUse?: string, dbSizeQuota?: string, errors?: string[]}} Status
  */
 /**
  * @typedef {{name?: string, id: string, endpoint?: string, kind?: string, version?: string, role?: string,

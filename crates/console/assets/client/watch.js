@@ -3,7 +3,7 @@
 import { sleep, untilVisible } from "../lib/poll.js";
 import { toRequest } from "../lib/spans.js";
 import { onContactChange } from "./contact.js";
-import { ApiError, call, Code, isUnanswered, send, unreachable, withLogin } from "./http.js";
+import { ApiError, call, callOnce, Code, isUnanswered, send, unreachable, withLogin } from "./http.js";
 
 /** @import { Span } from "../lib/spans.js" */
 /** @import { Header, WatchEvent, WatchResponse } from "./types.js" */
@@ -65,6 +65,8 @@ export class Position {
   revision = 0n;
   /** @type {Header | undefined} Of the newest stream. */
   header;
+  /** An index that the Raft log had reached during that stream. */
+  index = 0n;
   /** @type {WatchEvent | undefined} The last event that was passed on. */
   last;
   /** The events of that revision that were passed on, and those that the current stream has sent. */
@@ -99,16 +101,30 @@ export class Position {
 }
 
 /**
+ * The member that answers, and its commit index. Nothing if it refuses, as some versions of etcd do for all but root.
+ * @param {AbortSignal} signal
+ */
+const readLog = (signal) =>
+  callOnce("maintenance/status", {}, { signal }).then(
+    ({ header, raftIndex }) => ({ member: header.member_id, index: BigInt(raftIndex ?? 0) }),
+    (error) => {
+      if (isUnanswered(error)) throw error;
+    },
+  );
+
+/**
  * Whether the store no longer has the history that led to the position. A restore can keep the cluster's ID, and later
- * writes can pass the old revision. So the last event is looked up too. The reads are linearizable, because a member
- * that is only behind has a lower revision as well.
+ * writes can pass the old revision. But it starts a new log, and may lack the last event. The reads are linearizable,
+ * because a member that is only behind has a lower revision and index as well.
  * @type {(span: Span, position: Position, signal: AbortSignal) => Promise<boolean>}
  */
-async function wasRestored(span, { header: old, revision, last }, signal) {
+async function wasRestored(span, { header: old, index, revision, last }, signal) {
   if (!old) return false;
   const { header } = await call("kv/range", { key: toRequest(span).key, count_only: true }, signal);
   const isLower = BigInt(header.revision ?? 0) < revision - 1n || Number(header.raft_term) < Number(old.raft_term);
   if (header.cluster_id !== old.cluster_id || isLower) return true;
+  const log = await readLog(signal);
+  if (log && log.member === header.member_id && log.index < index) return true;
   if (!last) return false;
   try {
     const kv = (await call("kv/range", { key: last.kv.key, revision: last.kv.mod_revision }, signal)).kvs?.[0];
@@ -141,15 +157,19 @@ export async function follow(span, position, listener, signal) {
         if (signal.aborted) return;
         if (message.compact_revision) {
           position.moveTo(BigInt(message.compact_revision));
+          position.last = undefined;
           return listener.compacted(message.compact_revision);
         }
         if (message.created) {
           const { revision = "0" } = (position.header = message.header);
           if (isRestored || !position.revision) position.moveTo(BigInt(revision) + 1n);
           if (isRestored) {
-            position.last = undefined;
+            [position.last, position.index] = [undefined, 0n];
             return listener.restored(revision);
           }
+          const log = await readLog(open);
+          if (signal.aborted) return;
+          position.index = log?.index ?? position.index;
           listener.connection(true);
         }
         listener.events(position.advance(message));

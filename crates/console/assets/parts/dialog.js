@@ -36,6 +36,9 @@ export function openDialog({ title, verb, danger, wide, signal }, body, action) 
   /** @type {Form} */
   const form = { say: (...content) => fill(message, ...content), submit };
 
+  const doubt = h("p", {}, "An earlier attempt got no answer, and may have been applied.");
+  let isInDoubt = false;
+
   /** @param {boolean} isBusy */
   function setBusy(isBusy) {
     if (isBusy && document.activeElement === cancel) submit.focus();
@@ -48,6 +51,7 @@ export function openDialog({ title, verb, danger, wide, signal }, body, action) 
   async function onsubmit(event) {
     event.preventDefault();
     if (cancel.disabled) return;
+    const wasInDoubt = isInDoubt;
     setBusy(true);
     try {
       if (await action(form)) dialog.close();
@@ -55,8 +59,10 @@ export function openDialog({ title, verb, danger, wide, signal }, body, action) 
       else if (submit.classList.contains("destructive")) message.focus();
     } catch (error) {
       form.say(errorNotice(error), isUnanswered(error) && h("p", {}, "The change may have been applied."));
-      if (isUnanswered(error)) cancel.textContent = "Close";
+      if (isUnanswered(error)) [isInDoubt, cancel.textContent] = [true, "Close"];
     }
+    // A conflict says that nothing was changed, but it may be with that attempt.
+    if (wasInDoubt) message.append(doubt);
     setBusy(false);
     if (!signal.aborted) return;
     // The view was left meanwhile. Only the outcome remains.

@@ -72,6 +72,7 @@ function render({ identical, hunks, added, removed, truncated }) {
 
 /** @type {(older: KeyValue | undefined, newer: KeyValue, signal: AbortSignal) => Promise<HTMLElement>} */
 export async function diffView(older, newer, signal) {
+  if (!older && !newer.value) return empty("file", "The value is empty.", "It has no bytes to compare.");
   const diff = await call("api/diff", { key: newer.key, old: older?.value ?? "", new: newer.value ?? "" }, signal);
   return diff.secret ? concealed(() => render(diff)) : render(diff);
 }

@@ -39,7 +39,8 @@ export const NO_SPACE = {
   title: "The database is full.",
   advice:
     "It has reached its space quota, or a disk is full: `rusdctl doctor` says which. Reads and deletes still work. " +
-    "Delete keys and compact, or raise `--quota-backend-bytes` or free the disk. Then run `etcdctl alarm disarm`.",
+    "Delete keys, compact, and defragment etcd members. Or raise `--quota-backend-bytes`, or free the disk. " +
+    "Then run `etcdctl alarm disarm`.",
 };
 
 /**
@@ -83,6 +84,7 @@ export function explain(error) {
   }
   if (error.reason === "session") return say("This session has ended.", "Open the newest URL that rusdctl printed.");
   if (error.reason === "read-only") return say("The console is read-only.", "Start rusdctl without --read-only.");
+  if (error.needsLogin) return say("The login is no longer valid.", "Sign in to continue.");
   if (error.code === Code.denied)
     return say("Permission denied.", "Ask for a role that allows this, then sign in again.");
   if (error.code === Code.unimplemented) {

@@ -155,10 +155,12 @@ function confirmRevoke(ID, signal) {
   const body = [h("p", { class: "mono" }, hexId(ID)), preview];
   const form = openDialog({ title: "Revoke this lease?", verb: "Revoke", danger: true, signal }, body, async () => {
     const keys = await readKeys();
-    if (keys?.some((key) => !shown.has(key))) {
+    const added = keys?.filter((key) => !shown.has(key));
+    if (keys && added?.length) {
+      fill(preview, doomedKeys([...added, ...keys.filter((key) => shown.has(key))]));
       shown = new Set(keys);
-      fill(preview, doomedKeys(keys));
-      form.say(notice("blocker", "Conflict: keys were attached meanwhile.", "The lease was not revoked."));
+      const effect = `The lease was not revoked. The list begins with the ${counted(added.length, "new key")}.`;
+      form.say(notice("blocker", "Conflict: keys were attached meanwhile.", effect));
       return false;
     }
     const reply =

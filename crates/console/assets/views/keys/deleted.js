@@ -72,14 +72,22 @@ export async function deletedPane(prefix, pane) {
   const { deletions, count, from, to, end } = search;
   const title = prefix ? h("h2", { class: "path mono" }, pathLinks("keys", prefix)) : h("h2", {}, "All keys");
   const summary = counted(count, "deletion") + (from <= to && end !== "time" ? ` in revisions ${from} to ${to}` : "");
-  const further = link({ prefix, tab: "deleted", depth: String(depth * 10n) });
+  /** @type {(text: string, revisions: bigint) => HTMLElement} */
+  const again = (text, revisions) => linkButton(text, link({ prefix, tab: "deleted", depth: String(revisions) }));
+  // A search runs from old to new, so a shorter one reaches the newest deletions. A full list cannot grow.
+  const fewer = (to - from + 1n) / 10n;
+  const next =
+    end === "time"
+      ? fewer > 0n && again("Search only the newest revisions", fewer)
+      : end === "depth"
+        ? count === deletions.length && again("Search further back", depth * 10n)
+        : ENDS[end];
   return [
     h("header", {}, h("div", {}, title, h("p", {}, summary)), linkButton("Current keys", link({ prefix }), "key")),
     limits(search),
     count
       ? h("div", { class: "deletions" }, await deletionTable(prefix, deletions, pane))
       : empty("restore", "No deleted keys were found.", "A deleted key can be restored until history is compacted."),
-    end !== "time" &&
-      h("footer", { class: "more" }, end === "depth" ? linkButton("Search further back", further) : ENDS[end]),
+    next && h("footer", { class: "more" }, next),
   ];
 }

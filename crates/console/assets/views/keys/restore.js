@@ -18,10 +18,9 @@ import { load, notice, toast } from "../../parts/states.js";
 /** @import { Pane } from "./view.js" */
 /** @typedef {{version: KeyValue, current?: KeyValue, lease?: string}} Plan `lease` is for a key that is created. */
 
-/** @type {(key: Bytes, revision: string, signal: AbortSignal) => Promise<Plan>} */
-async function readPlan(key, revision, signal) {
-  const [version, current] = await Promise.all([getVersion(key, revision, signal), getKey(key, signal)]);
-  if (!version) throw new Error(`The key did not exist at revision ${revision}.`);
+/** @type {(key: Bytes, version: KeyValue, signal: AbortSignal) => Promise<Plan>} */
+async function readPlan(key, version, signal) {
+  const current = await getKey(key, signal);
   if (current || !version.lease) return { version, current };
   const { grantedTTL } = await call("lease/timetolive", { ID: version.lease }, signal);
   return { version, lease: grantedTTL && version.lease };
@@ -43,13 +42,17 @@ function confirmRestore(key, revision, { signal, changed }) {
   const preview = h("div", { class: "stack" });
   /** @type {Plan | undefined} What the dialog shows. */
   let shown;
+  /** @type {KeyValue | undefined} It is read once, because after a compaction this is the only copy. */
+  let version;
 
   function showPlan() {
     shown = undefined;
     form.submit.disabled = true;
     load(preview, signal, async () => {
-      const plan = await readPlan(key, revision, signal);
-      const { version, current } = plan;
+      version ??= await getVersion(key, revision, signal);
+      if (!version) throw new Error(`The key did not exist at revision ${revision}.`);
+      const plan = await readPlan(key, version, signal);
+      const { current } = plan;
       const effect = current
         ? `The value of revision ${version.mod_revision} replaces that of revision ${current.mod_revision}.`
         : `The key is created again, with the value of revision ${version.mod_revision}.`;

@@ -104,7 +104,7 @@ export function overviewView({ period }, signal) {
   const bottom = h("div", { class: "stack" });
   /**
    * @type {{cluster?: Cluster, readAt: number, error?: unknown, sample?: Sample, data?: Finding[],
-   *   isComparing?: boolean, isReading?: boolean, known?: Cluster}}
+   *   isComparing?: boolean, isReading?: boolean, isOutdated?: boolean, known?: Cluster}}
    */
   const state = { readAt: 0, error: contact.problem };
 
@@ -127,6 +127,11 @@ export function overviewView({ period }, signal) {
       return patch(bottom);
     }
     if (!cluster) return;
+    if (state.isOutdated) {
+      const summary = "A member has failed or come back. The checks are running again.";
+      patch(top, banner({ tone: "warning", title: "The state of the cluster is unknown", summary }, null, []), stale());
+      return patch(bottom);
+    }
     if (!cluster.members.length) {
       patch(top, banner(verdict(cluster), null, cluster.findings), stale());
       return patch(bottom);
@@ -158,7 +163,7 @@ export function overviewView({ period }, signal) {
     } catch (error) {
       state.error = error;
     }
-    state.isReading = false;
+    state.isReading = state.isOutdated = false;
     draw();
   }
 
@@ -169,6 +174,7 @@ export function overviewView({ period }, signal) {
   // A read of a frozen member fails much later.
   onContactChange(signal, () => {
     state.error = contact.problem ?? state.error;
+    state.isOutdated = true;
     draw();
     if (!state.isReading) keepReading();
   });
