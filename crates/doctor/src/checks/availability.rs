@@ -260,16 +260,14 @@ pub fn restart(cluster: &Observed<'_>, member: &Member, findings: &[Finding]) ->
         let is_linked = |it: &Member| super::one_sided::carries_raft(cluster, it, candidate);
         others.iter().filter(|it| is_linked(it)).count() >= quorum
     };
-    let blocks = |check| {
+    let has = |level, check| {
         findings
             .iter()
-            .any(|it| it.level == Level::Blocker && it.check == check)
+            .any(|it| it.level == level && it.check == check)
     };
+    let blocks = |check| has(Level::Blocker, check);
     let mut counts = format!("Healthy voters without it: {remaining}. The quorum is {quorum}.");
-    if findings
-        .iter()
-        .any(|it| it.level == Level::Unchecked && it.check == "peer-trust")
-    {
+    if has(Level::Unchecked, "peer-trust") {
         counts += " Not all peer certificates were checked.";
     }
     let unknown = names(

@@ -385,8 +385,7 @@ pub async fn serve_on<S: ConnectionService>(
         }
         let (guard, serving, tls) = (open.clone(), serving.clone(), tls.clone());
         let (permit, holder) = match slot {
-            Slot::Regular(permit) => (permit, None),
-            Slot::Held(permit, reserve) => (permit, Some(reserve)),
+            Slot::Regular(permit, holder) => (permit, holder),
             // It stays on this runtime, where an eviction closes it at once.
             Slot::Over(overflow) => {
                 let opening = Box::pin(handshake(tls, connection, peer));
@@ -451,7 +450,7 @@ async fn accept(
         Some(reserve) => (next.await, reserve.slot().await?),
         None => {
             let held = options.connections.clone().acquire_owned().await.ok()?;
-            (next.await, Slot::Regular(Permit::new(held, false)))
+            (next.await, Slot::Regular(Permit::new(held, false), None))
         }
     };
     Some((connection, peer, slot))

@@ -80,10 +80,8 @@ pub struct Reserve {
 
 /// What an open connection counts against.
 pub(super) enum Slot {
-    /// The limit of its listener.
-    Regular(Permit),
-    /// The same, while clients are held: see [`Reserve::hold`].
-    Held(Permit, Arc<Reserve>),
+    /// The limit of its listener. While clients are held, the connection must pass [`Reserve::hold`].
+    Regular(Permit, Option<Arc<Reserve>>),
     /// The reserve.
     Over(Overflow),
 }
@@ -141,9 +139,9 @@ impl Reserve {
 
     /// The slot of a new connection. It waits only for an evicted connection to close.
     pub(super) async fn slot(self: &Arc<Self>) -> Option<Slot> {
-        let within = |permit| match *self.is_held.borrow() {
-            true => Slot::Held(Permit::new(permit, true), self.clone()),
-            false => Slot::Regular(Permit::new(permit, true)),
+        let within = |permit| {
+            let holder = self.is_held.borrow().then(|| self.clone());
+            Slot::Regular(Permit::new(permit, true), holder)
         };
         if let Ok(held) = self.clients.clone().try_acquire_owned() {
             return Some(within(held));
@@ -182,7 +180,7 @@ impl Reserve {
         Some((Box::new(io), is_probe))
     }
 
-    /// Returns the stream of a [`Slot::Held`] when it may be served.
+    /// Returns a stream that arrived while clients were held, when it may be served.
     pub(super) async fn hold(&self, io: Box<dyn Stream>) -> Option<Box<dyn Stream>> {
         Some(timeout(HOLD_MAX, self.sort(io)).await.ok()??.0)
     }
