@@ -68,8 +68,7 @@ test("rusdctl console logs in again when a restarted member has forgotten the to
   await withPage(browser, { url: `${await without.nextUrl()}#/leases`, refused }, async (page) => {
     await signIn(page, "root");
     await see(page, "No leases.");
-    // Starting at the overview would run its checks twice at once, and each run has two rejected calls.
-    const url = `${await withUser.nextUrl()}#/leases`;
+    const url = await withUser.nextUrl();
     const token = (await client.as("root")).token;
     await members[2].restart();
     await until("the restart", () =>

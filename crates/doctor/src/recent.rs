@@ -28,6 +28,13 @@ const CONNECTIONS: &str = "rusd_client_connection_limit_reached_total";
 
 /// Clients cancel calls and revoke expired leases in normal operation.
 const NO_ERRORS: [&str; 3] = ["OK", "Canceled", "NotFound"];
+/// Failed calls from which a client learns something, by method and code.
+const PROBES: [(&str, &str); 2] = [
+    // A client that has a password learns that authentication is disabled.
+    ("Authenticate", "FailedPrecondition"),
+    // The diagnosis learns that its token is stale, and logs in again.
+    ("Status", "Unauthenticated"),
+];
 const WINDOW: Duration = Duration::from_secs(60);
 /// Of the quotas and of the limits, an interval keeps those with the most rejections.
 const POLICIES_MAX: usize = 20;
@@ -79,10 +86,7 @@ impl Counts {
                 sample.value as u64,
             );
             add(&mut counts.calls, method, count);
-            // A client that has a password finds out this way that authentication is disabled.
-            if !NO_ERRORS.contains(&code)
-                && (method, code) != ("Authenticate", "FailedPrecondition")
-            {
+            if !NO_ERRORS.contains(&code) && !PROBES.contains(&(method, code)) {
                 add(&mut counts.errors, &format!("{method} {code}"), count);
             }
         }

@@ -397,6 +397,7 @@ fn a_healthy_cluster_has_only_its_hidden_settings_unchecked() {
     for (code, count) in [("OK", 100), ("Canceled", 100), ("Unavailable", 9)] {
         add_calls(&mut cluster, "Put", code, count);
     }
+    add_calls(&mut cluster, "Status", "Unauthenticated", 100);
     let report = diagnose(&cluster);
     let open = report.findings.iter().filter(|it| it.level != Level::Ok);
     assert_eq!(
