@@ -1,7 +1,7 @@
 // The navigation, and the view that the URL names.
 
 import { contact, keepContact, onContactChange } from "./client/contact.js";
-import { credentials } from "./client/http.js";
+import { credentials, unreachable } from "./client/http.js";
 import { identity } from "./client/identity.js";
 import { showName } from "./lib/bytes.js";
 import { fill, h } from "./lib/dom.js";
@@ -10,13 +10,7 @@ import { successive } from "./lib/poll.js";
 import { href, parse } from "./lib/route.js";
 import { badge, button, iconButton, linkButton, pageHeader, sentence } from "./parts/controls.js";
 import { icon } from "./parts/icons.js";
-import { empty, explain, notice } from "./parts/states.js";
-import { accessView } from "./views/access/view.js";
-import { keysView } from "./views/keys/view.js";
-import { leasesView } from "./views/leases.js";
-import { overviewView } from "./views/overview/view.js";
-import { usageView } from "./views/usage/view.js";
-import { forgetWatches, watchView } from "./views/watch.js";
+import { empty, explain, failure, loading, notice } from "./parts/states.js";
 
 /** @import { Params } from "./lib/route.js" */
 /**
@@ -24,17 +18,48 @@ import { forgetWatches, watchView } from "./views/watch.js";
  * @property {(HTMLElement | false)[]} content
  * @property {(params: Params) => void} [update] Follows a new URL of the same view. Without it, the view starts anew.
  */
-/** @typedef {(params: Params, signal: AbortSignal) => Page} View */
+/** @typedef {(params: Params, signal: AbortSignal, login: AbortSignal) => Page} View A sign-out aborts `login`. */
+/**
+ * @typedef {object} Entry
+ * @property {string} name
+ * @property {string} title
+ * @property {import("./parts/icons.js").IconName} icon
+ * @property {() => Promise<{view: View}>} fetch
+ * @property {View} [open] Set once the view's module is loaded.
+ */
 
-/** @type {{name: string, title: string, icon: import("./parts/icons.js").IconName, open: View}[]} */
+/** The first view loads alone. The others follow after this delay, so that they still open once the member is down. */
+const PRELOAD_MS = 1000;
+
+/** @type {Entry[]} */
 const VIEWS = [
-  { name: "overview", title: "Overview", icon: "overview", open: overviewView },
-  { name: "usage", title: "Usage", icon: "usage", open: usageView },
-  { name: "keys", title: "Keys", icon: "key", open: keysView },
-  { name: "watch", title: "Live watch", icon: "watch", open: watchView },
-  { name: "leases", title: "Leases", icon: "lease", open: leasesView },
-  { name: "access", title: "Users and roles", icon: "users", open: accessView },
+  { name: "overview", title: "Overview", icon: "overview", fetch: () => import("./views/overview/view.js") },
+  { name: "usage", title: "Usage", icon: "usage", fetch: () => import("./views/usage/view.js") },
+  { name: "keys", title: "Keys", icon: "key", fetch: () => import("./views/keys/view.js") },
+  { name: "watch", title: "Live watch", icon: "watch", fetch: () => import("./views/watch.js") },
+  { name: "leases", title: "Leases", icon: "lease", fetch: () => import("./views/leases.js") },
+  { name: "access", title: "Users and roles", icon: "users", fetch: () => import("./views/access/view.js") },
 ];
+
+/** @param {Entry} entry */
+async function loadView(entry) {
+  entry.open = (await entry.fetch()).view;
+}
+
+/**
+ * The page that is shown until a view's module is loaded.
+ * @type {(entry: Entry, signal: AbortSignal, onLoad: () => void) => Page}
+ */
+function placeholder(entry, signal, onLoad) {
+  const element = h("div", {}, loading());
+  // A browser remembers a failed import until the page is reloaded.
+  const reload = () => location.reload();
+  loadView(entry).then(
+    () => signal.aborted || onLoad(),
+    () => fill(element, failure(unreachable(), reload)),
+  );
+  return { content: [element] };
+}
 
 /** @type {View} */
 const notFound = () => ({
@@ -97,12 +122,17 @@ export function shell(signal, signOut) {
   // The overview says it in its verdict.
   const drawOutage = () => fill(outage, shown?.name !== "overview" && contactNotice());
 
-  function route() {
+  /** @param {boolean} isFirst */
+  function route(isFirst) {
     const { view: name, params } = parse(location.hash);
     if (shown?.name === name && shown.page.update) return shown.page.update(params);
     const view = VIEWS.find((candidate) => candidate.name === name);
-    const isFirst = !shown;
-    shown = { name, page: (view?.open ?? notFound)(params, nextSignal()) };
+    const left = nextSignal();
+    const page =
+      view && !view.open
+        ? placeholder(view, left, () => route(isFirst))
+        : (view?.open ?? notFound)(params, left, signal);
+    shown = { name, page };
     fill(main, outage, shown.page.content);
     drawOutage();
     document.title = `${view?.title ?? "Page not found"} · rusd`;
@@ -112,12 +142,12 @@ export function shell(signal, signOut) {
     if (!isFirst) focusHeading();
   }
 
-  addEventListener("hashchange", route, { signal });
+  addEventListener("hashchange", () => route(false), { signal });
   addEventListener("keydown", focusSearch, { signal });
-  signal.addEventListener("abort", forgetWatches);
   keepContact(signal);
   onContactChange(signal, drawOutage);
-  route();
+  route(true);
+  setTimeout(() => Promise.allSettled(VIEWS.map(loadView)), PRELOAD_MS);
   const sidebar = h(
     "header",
     { class: "sidebar" },

@@ -218,7 +218,7 @@ const denied = () =>
   );
 
 /** @type {import("../shell.js").View} */
-export function leasesView(params, signal) {
+export function view(params, signal) {
   const body = h("div");
   const nextSignal = successive(signal);
   /** @type {() => Child} */

@@ -32,7 +32,7 @@ const TONES = /** @type {const} */ ({ Create: "ok", Update: "info", Delete: "blo
 const watches = new Map();
 
 /** The next user must not see these events. */
-export const forgetWatches = () => watches.clear();
+const forgetWatches = () => watches.clear();
 
 /**
  * The watch of the prefix as it was left, or a new one.
@@ -179,7 +179,8 @@ function eventsCard(prefix, filterText, signal) {
 }
 
 /** @type {import("../shell.js").View} */
-export function watchView(params, signal) {
+export function view(params, signal, login) {
+  login.addEventListener("abort", forgetWatches);
   const readable = identity.readable.flatMap((span) => prefixOf(span) ?? []);
   const prefix = params.prefix ?? readable[0] ?? "";
   const chosen = input({ class: "mono", placeholder: "All keys", "aria-label": "Prefix", value: showKey(prefix) });

@@ -141,7 +141,7 @@ async function read(signal) {
 }
 
 /** @type {import("../../shell.js").View} */
-export function accessView(_, signal) {
+export function view(_, signal) {
   const description = identity.isRoot ? "Who may read and write which keys." : "Your roles. Only root sees the others.";
   return {
     content: [

@@ -24,7 +24,7 @@ import { Tree } from "./tree.js";
  */
 
 /** @type {import("../../shell.js").View} */
-export function keysView(initial, signal) {
+export function view(initial, signal) {
   let params = initial;
   let isStale = false;
   const nextSignal = successive(signal);

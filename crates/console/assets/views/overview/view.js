@@ -99,7 +99,7 @@ async function compareData(signal) {
 }
 
 /** @type {import("../../shell.js").View} */
-export function overviewView({ period }, signal) {
+export function view({ period }, signal) {
   const top = h("div", { class: "stack" }, h("div", { class: "card" }, loading()));
   const bottom = h("div", { class: "stack" });
   /**

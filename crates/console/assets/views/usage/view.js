@@ -86,7 +86,7 @@ async function sections(chosen, signal) {
 }
 
 /** @type {import("../../shell.js").View} */
-export function usageView({ prefix }, signal) {
+export function view({ prefix }, signal) {
   const body = identity.isRoot
     ? load(h("div", { class: "stack" }), signal, () => sections(prefix, signal))
     : empty("lock", "Usage needs the root role.", "It covers all keys and clients. Sign in as a user with that role.");
