@@ -3,6 +3,5 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# Version 3.37 needs Node 22.
 [[ -x target/azurite/node_modules/.bin/azurite-blob ]] ||
-    npm install --prefix target/azurite --save-exact --ignore-scripts --no-audit --no-fund --loglevel=error azurite@3.35.0
+    npm install --prefix target/azurite --save-exact --ignore-scripts --no-audit --no-fund --loglevel=error azurite@3.38.0

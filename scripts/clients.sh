@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the libraries that the programs of tests/go/clients use under target/clients, in their pinned versions.
-# Needs Python 3.11 or newer with venv, and Node with npm.
+# Needs Python 3.15 with venv, and Node.js 26 with npm.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 from=tests/go/clients/testdata

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Drives the web console in headless Chromium. Needs Node.js 20.10 or later, and Chromium on PATH or in CHROMIUM_BIN.
+# Drives the web console in headless Chromium. Needs Node.js 26, and Chromium on PATH or in CHROMIUM_BIN.
 #
 #   scripts/console.sh test [NAME...]                     all tests, or tests/console/NAME.test.js
 #   scripts/console.sh screenshots [--all] [--seconds N]  the images of docs/console.md, after N seconds of load

@@ -24,6 +24,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -141,7 +142,7 @@ class Client(threading.Thread):
         yield
         self.await_writes()
         times, errors = self.acknowledged[writes - 1 :], self.errors[failures:]
-        gap = max(later - earlier for earlier, later in zip(times, times[1:]))
+        gap = max(later - earlier for earlier, later in pairwise(times))
         print(f"   The client: {len(times) - 1} puts succeeded, {len(errors)} failed. Longest gap: {gap * 1000:.0f} ms.")
         for error, count in Counter(errors).items():
             print(f"   {count} failed at {error}")
@@ -150,7 +151,9 @@ class Client(threading.Thread):
 def undelete(server: Path, member: Member, archive: str) -> None:
     def rusdctl(*arguments: str) -> bool:
         command = [str(server.with_name("rusdctl")), f"--endpoints={member.address}", *arguments]
-        done = subprocess.run(command, env=ENVIRONMENT, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
+        done = subprocess.run(
+            command, check=False, env=ENVIRONMENT, capture_output=True, text=True, timeout=TIMEOUT_SECONDS
+        )
         if done.returncode:
             raise Failure(done.stderr.strip())
         return True

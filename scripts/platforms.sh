@@ -17,7 +17,7 @@ macos() {
     rustup target add aarch64-apple-darwin
     # Zig has a C compiler and the C headers of macOS. It lacks Apple's frameworks, so nothing can be linked.
     [[ -x $zig/bin/pip ]] || python3 -m venv "$zig"
-    "$zig/bin/pip" install --quiet --disable-pip-version-check ziglang==0.15.2
+    "$zig/bin/pip" install --quiet --disable-pip-version-check ziglang==0.17.1
     cat >"$zig/cc" <<'WRAPPER'
 #!/usr/bin/env bash
 # Zig has names of its own for targets. It lacks the headers of CommonCrypto, which mimalloc uses from macOS 10.15 on.

@@ -45,7 +45,7 @@ make_archive() { # processor
     local name=rusd-$version-linux-$1
     install -D -t "$work/$name" "${programs[$1]}"/{rusd,rusdutl,rusdctl}
     # The manual links to the charts and to the example files.
-    cp -r --parents LICENSE ./*.md config docs benches/*.svg crates/store-compare/README.md \
+    cp -R --parents LICENSE ./*.md config docs benches/*.svg crates/store-compare/README.md \
         packaging/{debian,helm,kubernetes,prometheus} "$work/$name"
     cp "$work/licenses.txt" "$work/$name"
     pack --gzip --file "$new/$name.tar.gz" -C "$work" "$name"

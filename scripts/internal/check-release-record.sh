@@ -25,7 +25,7 @@ done
 
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
-cp -r --parents scripts Cargo.{toml,lock} CHANGELOG.md .gitignore packaging/helm/Chart.yaml "$scratch"
+cp -R --parents scripts Cargo.{toml,lock} CHANGELOG.md .gitignore packaging/helm/Chart.yaml "$scratch"
 cd "$scratch"
 mkdir -p docs src tests target/programs/dist/{amd64,arm64}
 tee target/programs/dist/{amd64,arm64}/{rusd,rusdutl,rusdctl} <<<tested >/dev/null

@@ -76,7 +76,7 @@ function patchChildren(parent, wanted) {
 }
 
 /** @type {(node: Node) => node is HTMLElement | SVGElement} */
-const isElement = (node) => node instanceof Element;
+const isElement = (node) => node instanceof HTMLElement || node instanceof SVGElement;
 
 /** @type {(old: HTMLElement | SVGElement, wanted: HTMLElement | SVGElement) => void} */
 function patchElement(old, wanted) {
