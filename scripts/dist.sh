@@ -39,6 +39,8 @@ fi
 flags=(-Ctarget-feature=+crt-static "-Clink-arg=$PWD/packaging/static-nss.c")
 # Rust makes no static PIE for ARM64. Position-independent code would only overflow the 32 KiB GOT that glibc can address.
 [[ $arch != arm64 ]] || flags+=(-Crelocation-model=static)
+# Code that the training never ran gets its own section, so fewer pages are resident. GNU ld does that itself.
+[[ $arch != amd64 || $host_arch != amd64 ]] || flags+=("-Clink-arg=-Wl,-z,keep-text-section-prefix")
 if [[ $arch != "$host_arch" ]]; then
     require "$machine-linux-gnu-gcc" "the Debian packages gcc-${machine/_/-}-linux-gnu and libc6-dev-$arch-cross"
     rustup --quiet target add "$triple"

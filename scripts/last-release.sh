@@ -4,8 +4,7 @@
 #
 #   RUSD_TEST_LAST_RELEASE=$(scripts/last-release.sh) cargo test --workspace --test cluster upgrade -- --ignored
 #
-# Run it after `cargo test --workspace --no-run`: it starts from a copy of the dependencies in target/debug, so only the
-# release's own crates are compiled. It changes nothing in target/debug.
+# The release has its own locked dependencies, and is compiled by today's toolchain.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -24,30 +23,16 @@ fi
 
 tree=$target/releases/$commit
 rm -rf "$tree"
-mkdir -p "$tree/target/debug"
+mkdir -p "$tree"
 trap 'rm -rf "$tree"' EXIT
 git archive "$commit" | tar -xm -C "$tree"
-# cargo reuses a dependency only if it was built with the same profile. The profiles end both manifests.
-{
-    git show "$commit:Cargo.toml" | sed '/^\[profile\./,$d'
-    sed -n '/^\[profile\./,$p' Cargo.toml
-} >"$tree/Cargo.toml"
-if [[ -d $target/debug/deps ]]; then
-    (
-        cd "$target/debug"
-        find .fingerprint build deps -mindepth 1 -maxdepth 1 \( ! -path 'deps/*' -o -name 'lib*' -o -name '*.d' \) \
-            ! -name '*rusd*' ! -name 'store-*' ! -name 'libstore-*' | tar -cf - --format=pax -T -
-    ) | tar -xf - -C "$tree/target/debug"
-fi
+cp rust-toolchain.toml "$tree"
 
 programs=(--bin rusd --bin rusdutl)
 [[ ! -d $tree/ctl ]] || programs+=(--bin rusdctl)
-# The model checker turns this feature on in target/debug. Without it, everything that uses serde is compiled again.
-! grep -q '^serde\.workspace' "$tree/Cargo.toml" || programs+=(--features serde/rc)
-# Naming a test gives the dependencies the features that they have in `cargo test`.
 (
     cd "$tree"
-    CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 cargo build --workspace --locked "${programs[@]}" --test config_log >&2
+    CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 cargo build --workspace --locked "${programs[@]}" >&2
 )
 for name in rusd rusdutl rusdctl; do
     [[ ! -e $tree/target/debug/$name ]] || mv "$tree/target/debug/$name" "$target/releases/$name-$commit"

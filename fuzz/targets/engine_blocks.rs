@@ -50,8 +50,8 @@ fn run(parts: &[Vec<u8>]) -> Outcome {
         .map_or((&[][..], parts), |(asked, rest)| (asked, rest));
     let memory = Memory::new();
     let mut content = WriteBatch::new();
-    for pair in blocks.chunks_exact(2) {
-        content.put(pair[0].clone(), pair[1].clone());
+    for [key, value] in blocks.as_chunks().0 {
+        content.put(key.clone(), value.clone());
     }
     memory.write(&content).unwrap();
     let packed = Packed::new(memory, "blocks");

@@ -2,7 +2,7 @@
 
 use super::Case;
 use prost::encoding::encode_varint;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 /// Numbers at which code tends to go wrong.

@@ -65,8 +65,8 @@ fn run(parts: &[Vec<u8>]) -> Outcome {
     }
     let engine = Arc::new(Memory::new());
     let mut content = WriteBatch::new();
-    for pair in parts.chunks_exact(2) {
-        content.put(pair[0].clone(), pair[1].clone());
+    for [key, value] in parts.as_chunks().0 {
+        content.put(key.clone(), value.clone());
     }
     engine.write(&content).unwrap();
     let mut machine = match open(engine.clone()) {

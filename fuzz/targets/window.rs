@@ -49,7 +49,7 @@ fn corpus() -> Vec<Case> {
 }
 
 fn server_frames(triples: &[u8]) -> Vec<u8> {
-    let frames = triples.chunks_exact(3).flat_map(|it| {
+    let frames = triples.as_chunks::<3>().0.iter().flat_map(|it| {
         let kind = if it[0] == UPDATE { UPDATE } else { RESET };
         let increment = u32::from(it[2]) * 1024 + 1;
         frame(kind, 0, it[1].into(), &increment.to_be_bytes())

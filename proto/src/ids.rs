@@ -26,32 +26,39 @@ macro_rules! id {
 
 id!(
     /// A lease. 0 means "no lease" on the wire; [`LeaseId::NONE`].
-    LeaseId(i64), "{:016x}"
+    LeaseId(i64),
+    "{:016x}"
 );
 id!(
     /// A member of the cluster; also its Raft node id. Tools print it in hexadecimal.
-    MemberId(u64), "{:x}"
+    MemberId(u64),
+    "{:x}"
 );
 id!(
     /// The cluster a member belongs to.
-    ClusterId(u64), "{:x}"
+    ClusterId(u64),
+    "{:x}"
 );
 id!(
     /// A Raft term.
-    Term(u64), "{}"
+    Term(u64),
+    "{}"
 );
 id!(
     /// The position of an entry in the Raft log. The first entry has index 1.
-    Index(u64), "{}"
+    Index(u64),
+    "{}"
 );
 id!(
     /// What clients call a revision: the number of a transaction that changed keys. An empty store is at 1, and the
     /// first change makes 2.
-    Revision(i64), "{}"
+    Revision(i64),
+    "{}"
 );
 id!(
     /// The header id of a proposal: unique by member, incarnation and counter (see `request`).
-    RequestId(u64), "{:x}"
+    RequestId(u64),
+    "{:x}"
 );
 
 impl Revision {

@@ -5,7 +5,7 @@
 # error. Its output is also kept in $logs/NAME.log. The script may set $logs before it sources this file.
 
 export CARGO_TARGET_DIR="$PWD/target"
-# The settings of the profile dev. They also apply to the build of the last release, which then reuses the dependencies.
+# The settings of the profile dev. They also apply to the build of the last release.
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1
 export CARGO_TERM_COLOR=never
 unset RUSD_BIN ETCD_BIN ETCDCTL_BIN
@@ -38,7 +38,7 @@ step_tools() {
         cargo "${component/rustfmt/fmt}" --version >/dev/null 2>&1 || rustup component add "$component"
     done
     cargo --version
-    go version || { echo "install Go 1.26 or newer: it builds etcd and its clients" >&2 && false; }
+    go version || { echo "install Go 1.27 or newer: it builds etcd and its clients" >&2 && false; }
 }
 
 apt_install() {

@@ -134,7 +134,7 @@ async fn round(urls: &[String], number: i64) -> (i64, String) {
 
 async fn load(url: String) {
     let mut client = connect(&url).await;
-    for number in 0_u64.. {
+    for number in 0..=u64::MAX {
         let key = format!("k{}", rand::random_range(0..200));
         let _may_fail = match number % 5 {
             0 => client.delete(key, None).await.map(drop),

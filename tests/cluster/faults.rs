@@ -14,7 +14,7 @@ use crate::transfer::{SHORT_LOG, leave_behind, lose_storage};
 use crate::watcher::Watcher;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rusd_history::{Event, by_key, by_revision};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use etcd_client::{Client, Compare, CompareOp, Error, GetOptions, Txn, TxnOp, TxnOpResponse};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rusd_history::by_key::{CLIENTS_MAX, OPERATIONS_MAX};
 use rusd_history::{Answer, Micros, Operation, Outcome, Request};
 use std::collections::HashMap;

@@ -5,7 +5,7 @@ use crate::support::cluster::{Cluster, STABLE_LEADER};
 use crate::support::relay::Flow;
 use crate::support::{PATIENCE, READY, data_file, live};
 use etcd_client::{Client, PutOptions, WatchOptions};
-use rand::RngCore;
+use rand::Rng;
 use std::fs;
 use std::time::{Duration, Instant};
 

@@ -7,7 +7,7 @@ use crate::support;
 
 use etcd_client::{Client, EventType, GetOptions, WatchOptions};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rusd_proto::ids::LeaseId;
 use rusd_storage::engine::Memory;
 use rusd_storage::{At, MvccOptions, MvccStore};

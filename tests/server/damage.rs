@@ -13,7 +13,7 @@ use crate::support;
 
 use etcd_client::{Client, GetOptions};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rusd_raft::{Log, LogConfig};
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use criterion::{Criterion, criterion_group, criterion_main};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use rusd_proto::ids::LeaseId;
 use rusd_storage::engine::{Engine, Memory};
 use rusd_storage::{At, KeyRange, LogPosition, MvccOptions, MvccStore, ReadAt};

@@ -14,7 +14,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RecursiveRwLock};
 
 use self::flusher::Flusher;
 use self::lock::DirLock;
@@ -102,7 +102,7 @@ struct Inner {
     dir: EngineDir,
     data_dir: PathBuf,
     /// Held to read by everybody, to write while another engine takes the place of this one.
-    gate: RwLock<()>,
+    gate: RecursiveRwLock<()>,
     /// Held by whoever writes, or wants nobody to write.
     writing: Mutex<()>,
     /// Why a flush or a switch failed. The kernel may have dropped the pages, so a later success proves nothing.
@@ -114,7 +114,7 @@ struct Inner {
 impl Inner {
     fn persist(&self) -> Result<(), EngineError> {
         self.check_flushes()?;
-        let _gate = self.gate.read_recursive();
+        let _gate = self.gate.read();
         self.dir.engine().persist().inspect_err(|error| {
             if !matches!(error, EngineError::Closed { .. }) {
                 tracing::error!(%error, "cannot flush the embedded store");
@@ -143,7 +143,7 @@ impl Backend {
         let inner = Arc::new(Inner {
             dir,
             data_dir: config.data_dir,
-            gate: RwLock::new(()),
+            gate: RecursiveRwLock::new(()),
             writing: Mutex::new(()),
             failure: OnceLock::new(),
             lock: Mutex::new(Some(lock)),
@@ -431,17 +431,17 @@ impl Engine for Backend {
     }
 
     fn tally(&self) -> Option<Tally> {
-        let _gate = self.inner.gate.read_recursive();
+        let _gate = self.inner.gate.read();
         self.inner.dir.engine().tally()
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        let _gate = self.inner.gate.read_recursive();
+        let _gate = self.inner.gate.read();
         self.inner.dir.engine().get(key)
     }
 
     fn get_many(&self, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {
-        let _gate = self.inner.gate.read_recursive();
+        let _gate = self.inner.gate.read();
         self.inner.dir.engine().get_many(keys)
     }
 
@@ -452,7 +452,7 @@ impl Engine for Backend {
         direction: Direction,
         visit: &mut Visit<'_>,
     ) -> Result<(), EngineError> {
-        let _gate = self.inner.gate.read_recursive();
+        let _gate = self.inner.gate.read();
         self.inner.dir.engine().scan(start, end, direction, visit)
     }
 
@@ -482,7 +482,7 @@ impl Engine for Backend {
     }
 
     fn stats(&self) -> Result<EngineStats, EngineError> {
-        let _gate = self.inner.gate.read_recursive();
+        let _gate = self.inner.gate.read();
         self.inner.dir.engine().stats()
     }
 

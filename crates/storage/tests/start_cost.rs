@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rusd_storage::engine::{Engine, EngineKind, EngineOptions, IndexPolicy, open_with};
 use rusd_storage::{LogPosition, MvccOptions, MvccStore, StorageResult};
 

@@ -89,15 +89,12 @@ impl Soak {
             .db
             .scan(&start.to_be_bytes(), Some(&end.to_be_bytes()))
             .await?;
-        for key in start..end {
+        for (key, &version) in (start..end).zip(&self.versions[start..end]) {
             assert!(
                 scan.advance().await? && scan.key() == key.to_be_bytes(),
                 "key {key} is missing"
             );
-            assert!(
-                scan.value() == value(key, self.versions[key]),
-                "key {key} is wrong"
-            );
+            assert!(scan.value() == value(key, version), "key {key} is wrong");
         }
         Ok(())
     }

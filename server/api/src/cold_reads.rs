@@ -90,7 +90,7 @@ impl ColdReads {
         };
         let _was_zero = self
             .hits_left
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, next);
     }
 
     /// Repeats a read that was given up. Its misses start no detour.

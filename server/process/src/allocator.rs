@@ -3,72 +3,39 @@
 //! It keeps freed pages for a second, and returns them only during later allocations. These calls do nothing for a
 //! program that embeds the server and has another allocator.
 
-use libmimalloc_sys::{mi_collect, mi_option_set_default, mi_option_t};
+use libmimalloc_sys::{mi_collect, mi_option_purge_delay, mi_option_set_default};
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// `mi_option_purge_delay` of mimalloc.h, for which the crate has no name.
-const PURGE_DELAY_MS: mi_option_t = 15;
-
-/// mimalloc puts blocks above this size into shared pages of 4 MiB. One live block keeps such a page resident.
-const SHARED_BYTES_MAX: usize = 64 << 10;
-/// From this size on, a block has a page of its own.
-const OWN_PAGE_BYTES: usize = (512 << 10) + 1;
 /// A block up to this size is not worth a system call.
 const KEPT_BYTES_MAX: usize = 8 << 10;
 
 static IS_TIGHT: AtomicBool = AtomicBool::new(false);
 static DISCARDS: AtomicBool = AtomicBool::new(false);
 
-/// mimalloc, as the server uses it. Under a tight memory limit, each large block is padded until it gets a page of its
-/// own. The padding is never touched, so it takes no memory.
+/// mimalloc, as the server uses it. Near a tight memory limit, a freed block returns its memory at once.
 #[derive(Debug)]
 pub struct Allocator;
 
-#[inline(always)]
-fn padded(layout: Layout) -> Layout {
-    match layout.size() > SHARED_BYTES_MAX
-        && layout.size() < OWN_PAGE_BYTES
-        && IS_TIGHT.load(Ordering::Relaxed)
-    {
-        true => Layout::from_size_align(OWN_PAGE_BYTES, layout.align()).unwrap_or(layout),
-        false => layout,
-    }
-}
-
-// SAFETY: Each call goes to mimalloc with the caller's alignment and at least its size. mimalloc finds the size of a
-// block from its address, so it accepts the caller's layout for a padded block.
+// SAFETY: Each call goes to mimalloc with the caller's arguments.
 unsafe impl GlobalAlloc for Allocator {
     #[inline(always)]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: See the impl.
-        unsafe { MiMalloc.alloc(padded(layout)) }
+        unsafe { MiMalloc.alloc(layout) }
     }
 
     #[inline(always)]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: See the impl. The bytes that are zeroed lie within the new block.
-        unsafe {
-            if padded(layout).size() == layout.size() {
-                return MiMalloc.alloc_zeroed(layout);
-            }
-            // mimalloc would zero the padding too.
-            let block = self.alloc(layout);
-            if !block.is_null() {
-                block.write_bytes(0, layout.size());
-            }
-            block
-        }
+        // SAFETY: See the impl.
+        unsafe { MiMalloc.alloc_zeroed(layout) }
     }
 
     #[inline(always)]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
-        // SAFETY: See the impl. The caller guarantees that the new size and the alignment form a layout.
-        unsafe {
-            let new = Layout::from_size_align_unchecked(new_size, layout.align());
-            MiMalloc.realloc(block, layout, padded(new).size())
-        }
+        // SAFETY: See the impl.
+        unsafe { MiMalloc.realloc(block, layout, new_size) }
     }
 
     #[inline(always)]
@@ -118,9 +85,8 @@ pub(super) fn discard_freed_blocks(is_on: bool) {
 pub(super) fn keep_no_free_pages() {
     IS_TIGHT.store(true, Ordering::Relaxed);
     release(true);
-    // SAFETY: It takes no pointer, and stores one aligned word in a static table. A thread that reads the option
-    // meanwhile gets the old delay or the new one, and either is valid.
-    unsafe { mi_option_set_default(PURGE_DELAY_MS, 0) }
+    // SAFETY: It takes no pointer, and stores the option atomically.
+    unsafe { mi_option_set_default(mi_option_purge_delay, 0) }
 }
 
 /// Returns the pages that have been free for a second, or `all` free pages.
@@ -140,12 +106,5 @@ mod tests {
         unsafe { super::discard(heap[start..end].as_mut_ptr(), end - start) };
         assert!(heap[..start].iter().chain(&heap[end..]).all(|&it| it == 7));
         assert_eq!(heap[250_000], 0);
-    }
-
-    #[test]
-    fn the_option_is_the_one_whose_default_is_a_second() {
-        // SAFETY: It takes no pointer, and only reads the table of options.
-        let value = unsafe { libmimalloc_sys::mi_option_get(super::PURGE_DELAY_MS) };
-        assert_eq!(value, 1000);
     }
 }

@@ -1,7 +1,7 @@
 //! The only source of chance: everything is drawn from one generator, so that a seed says it all.
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::ops::Range;
 
 /// Nothing is slower than this, unless it always is: everything comes to rest in the end.

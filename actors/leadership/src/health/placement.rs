@@ -216,7 +216,7 @@ impl Health {
             .filter(|it| is_due || *it == Reason::StalledDisk)
             .find_map(|it| Some((self.successor(it, failed)?, it)))?;
         let is_last_resort = failed.is_some() && self.is_stuck();
-        Some(self.move_to(Some(target).filter(|_| !is_last_resort), reason))
+        Some(self.move_to((!is_last_resort).then_some(target), reason))
     }
 
     fn leads(&self) -> bool {

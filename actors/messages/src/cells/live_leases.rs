@@ -78,7 +78,7 @@ impl LiveLease {
         self.promise(wanted_ms);
         let moved = self
             .deadline_ms
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, |at_ms| {
+            .try_update(Ordering::AcqRel, Ordering::Acquire, |at_ms| {
                 (at_ms != CLOSED && at_ms > now_ms).then_some(at_ms.max(wanted_ms))
             });
         moved.is_ok()

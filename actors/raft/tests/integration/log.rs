@@ -6,7 +6,7 @@ use crate::common;
 use common::*;
 use raft::Storage;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rusd_messages::ClusterId;
 use rusd_raft::log::{Append, Conf, LogTail, Truncated, segment};
 use rusd_raft::{Identity, Log, LogConfig, LogError, StartError};

@@ -139,7 +139,7 @@ impl World {
 
     /// The state machine does what it was given; conf changes stand.
     fn apply(&mut self) -> bool {
-        let applied: Vec<Apply> = self.unapplied.drain(..).collect();
+        let applied: Vec<Apply> = std::mem::take(&mut self.unapplied);
         for apply in &applied {
             let last = apply.entries.last().unwrap();
             if last.kind == EntryKind::ConfChange {

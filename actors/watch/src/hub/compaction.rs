@@ -64,7 +64,7 @@ impl Hub {
         // The compacted revision itself counts, because of its previous records.
         let is_compacted = |revision: &i64| *revision <= self.compacted;
         // The hub hears of a compaction before the revisions of the same batch.
-        let untold = Some(self.revision + 1).filter(|_| !self.watchers.is_empty());
+        let untold = (!self.watchers.is_empty()).then_some(self.revision + 1);
         let mut oldest = untold.filter(is_compacted);
         for (_, stream) in self.streams.iter_mut() {
             let unread = stream.sink.oldest_unread();

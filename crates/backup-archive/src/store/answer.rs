@@ -48,13 +48,11 @@ fn without_invalid_keys(body: &[u8], roots: &[&str], row: &str, key: &str) -> Op
     loop {
         let (start, mut is_valid) = (reader.buffer_position() as usize, true);
         match reader.read_event().ok()? {
-            Event::Start(tag)
-                if depth == 0 && !roots.iter().any(|it| it.as_bytes() == tag.name().0) =>
-            {
+            Event::Start(tag) if depth == 0 && !roots.contains(&tag.name().0) => {
                 return None;
             }
-            Event::Start(tag) if tag.name().0 == row.as_bytes() => {
-                let fields = reader.read_text(tag.name()).ok()?.decode().ok()?;
+            Event::Start(tag) if tag.name().0 == row => {
+                let fields = reader.read_text(tag.name()).ok()?;
                 is_valid =
                     unescape(&element(&fields, key)?).is_ok_and(|it| Path::parse(it).is_ok());
             }
@@ -78,8 +76,8 @@ fn element(xml: &str, name: &str) -> Option<String> {
     let mut reader = Reader::from_str(xml);
     loop {
         match reader.read_event().ok()? {
-            Event::Start(tag) if tag.name().0 == name.as_bytes() => {
-                return Some(reader.read_text(tag.name()).ok()?.decode().ok()?.into());
+            Event::Start(tag) if tag.name().0 == name => {
+                return Some(reader.read_text(tag.name()).ok()?.into_inner().into());
             }
             Event::Eof => return None,
             _ => {}

@@ -95,7 +95,7 @@ fn undecided(folder: &str) -> ArchiveError {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
     use std::collections::BTreeMap;
     use std::sync::Mutex;
 

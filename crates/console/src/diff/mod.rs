@@ -135,14 +135,14 @@ fn lines<'a>(text: &'a str, truncated: &mut bool) -> Vec<&'a str> {
 }
 
 fn lines_of<'a>(
-    changes: &'a TextDiff<'a, 'a, 'a, str>,
+    changes: &'a TextDiff<'a, 'a, str>,
     op: &DiffOp,
     deadline: Instant,
 ) -> Box<dyn Iterator<Item = Line> + 'a> {
-    let old = &changes.old_slices()[op.old_range()];
-    let new = &changes.new_slices()[op.new_range()];
-    let bytes: usize = old.iter().chain(new).map(|line| line.len()).sum();
-    let has_long_line = old.iter().chain(new).any(|it| it.len() > LONG_LINE_BYTES);
+    let old = Vec::from_iter(op.old_range().filter_map(|at| changes.old_slice(at)));
+    let new = Vec::from_iter(op.new_range().filter_map(|at| changes.new_slice(at)));
+    let bytes: usize = old.iter().chain(&new).map(|line| line.len()).sum();
+    let has_long_line = old.iter().chain(&new).any(|it| it.len() > LONG_LINE_BYTES);
     if op.tag() == DiffTag::Replace && has_long_line {
         let (old, new) = characters::mark(&old.concat(), &new.concat(), deadline);
         let lines = changes.iter_changes(op).zip(old.into_iter().chain(new));

@@ -34,7 +34,7 @@ pub(super) mod power {
     use std::path::{Path, PathBuf};
 
     use parking_lot::Mutex;
-    use rand::Rng;
+    use rand::RngExt;
 
     /// By inode.
     static LENGTHS: Mutex<BTreeMap<u64, u64>> = Mutex::new(BTreeMap::new());
@@ -55,7 +55,7 @@ pub(super) mod power {
     }
 
     /// Removes some files whose names are not durable, and tears the others where their last sync ended.
-    pub(crate) fn lose(dir: &Path, random: &mut impl Rng) {
+    pub(crate) fn lose(dir: &Path, random: &mut impl RngExt) {
         for path in paths(dir) {
             if !NAMES.lock().contains(&path) && random.random() {
                 fs::remove_file(&path).unwrap();

@@ -80,7 +80,7 @@ struct Permit;
 impl Permit {
     fn take() -> Option<Self> {
         let one_more = |threads| (threads < THREADS_MAX).then_some(threads + 1);
-        let taken = THREADS.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more);
+        let taken = THREADS.try_update(Ordering::Relaxed, Ordering::Relaxed, one_more);
         taken.ok().map(|_| Self)
     }
 }

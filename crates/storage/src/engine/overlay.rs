@@ -116,7 +116,7 @@ impl Overlay {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

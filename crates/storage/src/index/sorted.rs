@@ -151,8 +151,14 @@ impl SortedWalk {
         };
         let needs_extremes = self.by != SortBy::Key || self.filter != Filter::ALL;
         let mut found = Vec::new();
-        for position in first.unwrap_or(0)..last.map_or(inner.children.len(), |last| last + 1) {
-            let child = &inner.children[position];
+        let end = last.map_or(inner.children.len(), |last| last + 1);
+        for (position, child) in inner
+            .children
+            .iter()
+            .enumerate()
+            .take(end)
+            .skip(first.unwrap_or(0))
+        {
             let edges = [first == Some(position), last == Some(position)];
             if at == At::Newest && child.summary.live == 0 {
                 continue;

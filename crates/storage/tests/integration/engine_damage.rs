@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rusd_proto::ids::{LeaseId, Revision};
 use rusd_storage::engine::{
     Direction, Engine, EngineKind, EngineOptions, Tally, Tree, caught, forget, open, open_existing,

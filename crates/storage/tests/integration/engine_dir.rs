@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use rusd_storage::engine::{
     Direction, EngineDir, EngineError, EngineKind, EngineOptions, Replacement, Tally, Tree,
     WriteBatch,

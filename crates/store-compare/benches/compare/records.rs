@@ -29,11 +29,9 @@ pub fn key(number: u64) -> Key {
 /// A value ends with the number of its key, so that every read can be checked. The rest does not compress.
 pub fn put(number: u64, version: u64) -> Change {
     let mut value = [0; VALUE_BYTES];
-    for (word, seed) in value
-        .chunks_exact_mut(8)
-        .zip(mix(number ^ mix(version)) >> 1..)
-    {
-        word.copy_from_slice(&mix(seed).to_le_bytes());
+    let (words, _) = value.as_chunks_mut();
+    for (word, seed) in words.iter_mut().zip(mix(number ^ mix(version)) >> 1..) {
+        *word = mix(seed).to_le_bytes();
     }
     value[VALUE_BYTES - 8..].copy_from_slice(&number.to_le_bytes());
     (key(number), Some(value))

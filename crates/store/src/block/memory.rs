@@ -52,14 +52,14 @@ impl Image {
     }
 
     pub(super) fn write(&mut self, first: u64, bytes: &[u8]) {
-        for (page, bytes) in (first..self.pages).zip(bytes.chunks_exact(PAGE_BYTES)) {
+        for (page, bytes) in (first..self.pages).zip(bytes.as_chunks::<PAGE_BYTES>().0) {
             self.page_mut(page).copy_from_slice(bytes);
         }
     }
 
     pub(super) fn read(&self, first: u64, buffer: &mut Buffer) -> io::Result<()> {
         check_range(first, buffer.pages(), self.pages)?;
-        for (page, bytes) in (first..).zip(buffer.chunks_exact_mut(PAGE_BYTES)) {
+        for (page, bytes) in (first..).zip(buffer.as_chunks_mut::<PAGE_BYTES>().0) {
             bytes.copy_from_slice(self.page(page));
         }
         Ok(())

@@ -25,9 +25,8 @@ impl FreeList {
             pointer.verify(&page, Kind::Directory)?;
             list.find_in_use(pointer.id, meta)?;
             list.directory.push(pointer.id);
-            let mut pointers = page[HEADER_BYTES..]
-                .chunks_exact(PageRef::BYTES)
-                .map(PageRef::decode);
+            let (pointers, _) = page[HEADER_BYTES..].as_chunks::<{ PageRef::BYTES }>();
+            let mut pointers = pointers.iter().map(|it| PageRef::decode(it));
             next = pointers.next().and_then(PageRef::non_null);
             let chunks = pointers.map_while(PageRef::non_null);
             for (chunk, page) in

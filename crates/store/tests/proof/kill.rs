@@ -63,7 +63,7 @@ fn be_killed(argument: &str) {
         let db = db.clone();
         std::thread::spawn(move || while wait(db.compact()).is_ok() {});
     }
-    for number in wait(batches(&db)) + 1.. {
+    for number in wait(batches(&db)) + 1..=u64::MAX {
         wait(db.batch(&batch(number))).unwrap();
         if mode == WalMode::PerOp || (number % 3 == 0 && wait(db.sync()).is_ok()) {
             println!("durable {number}");

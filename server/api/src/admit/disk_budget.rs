@@ -88,7 +88,7 @@ impl DiskBudget {
         let spend = |left: i64| (left > 0).then(|| left.saturating_sub_unsigned(bytes));
         let order = Ordering::Relaxed;
         if bytes > 0 {
-            self.left_bytes.fetch_update(order, order, spend).ok()?;
+            self.left_bytes.try_update(order, order, spend).ok()?;
             self.in_flight_bytes.fetch_add(bytes, order);
         }
         Some(Admitted {

@@ -2,7 +2,7 @@
 
 use super::{Peers, Plan, Space, Spending, Usage, segment_bytes};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rusd_messages::space::Refusal;
 use rusd_storage::engine::Volume;
 

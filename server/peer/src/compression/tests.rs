@@ -4,7 +4,7 @@ use super::*;
 use crate::frame::{self, Frame};
 use crate::stream::{Encoder, Incoming, Kind, Next};
 use bytes::BytesMut;
-use rand::{RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use rusd_messages::{MemberId, MemoryLimit};
 use rusd_proto::etcdserverpb::{InternalRaftRequest, PutRequest};
 use rusd_proto::ids::RequestId;

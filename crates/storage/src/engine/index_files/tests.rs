@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rusd_proto::ids::{LeaseId, Revision};
 use tempfile::TempDir;
 
@@ -475,7 +475,7 @@ fn p7_redb_serves_no_page_that_rots_while_it_is_open() {
         }
         let path = member.dir.path().join("data.redb");
         let mut bytes = fs::read(&path).unwrap();
-        for block in bytes.chunks_exact_mut(BLOCK_BYTES) {
+        for block in bytes.as_chunks_mut::<BLOCK_BYTES>().0 {
             if block[2000..2010] == [b'v'; 10] {
                 block[2005] ^= 1;
             }

@@ -36,8 +36,11 @@ pub(super) fn as_writer<T>(work: impl FnOnce() -> T) -> T {
 pub(super) struct LastError(Arc<Mutex<Option<(io::ErrorKind, String)>>>);
 
 impl LastError {
-    fn record<T>(&self, result: io::Result<T>) -> io::Result<T> {
-        result.inspect_err(|failed| *self.0.lock() = Some((failed.kind(), failed.to_string())))
+    fn record<T>(&self, result: Result<T, BackendError>) -> Result<T, BackendError> {
+        if let Err(BackendError::Io(failed)) = &result {
+            *self.0.lock() = Some((failed.kind(), failed.to_string()));
+        }
+        result
     }
 
     /// Replaces `PreviousIo` by its cause.
@@ -65,11 +68,11 @@ pub(super) struct Recording<B> {
 }
 
 impl<B: StorageBackend> StorageBackend for Recording<B> {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.last_error.record(self.file.len())
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let cached = self.cached.as_ref();
         let read = match cached.map_or(Cached::Unknown, |(file, pages)| {
             pages.read(file, offset, out)
@@ -78,24 +81,24 @@ impl<B: StorageBackend> StorageBackend for Recording<B> {
             Cached::No => misses::wait(|| self.file.read(offset, out)),
             Cached::Unknown => self.file.read(offset, out),
         };
-        let verified = read.and_then(|()| self.checksums.verify(offset, out));
+        let verified = read.and_then(|()| Ok(self.checksums.verify(offset, out)?));
         self.last_error.record(verified)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.last_error.record(self.file.set_len(len))
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         if self.has_failed_sync.load(Ordering::Acquire) {
-            return Err(io::Error::other("an earlier sync of this file has failed"));
+            return Err(io::Error::other("an earlier sync of this file has failed").into());
         }
         self.unsynced.clear();
         let synced = self.last_error.record(self.file.sync_data());
         synced.inspect_err(|_| self.has_failed_sync.store(true, Ordering::Release))
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.checksums.wrote(offset, data);
         self.last_error.record(self.file.write(offset, data))?;
         match self.unsynced.add(data.len()) && IS_WRITER.get() {
@@ -104,7 +107,7 @@ impl<B: StorageBackend> StorageBackend for Recording<B> {
         }
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.file.close()
     }
 
@@ -138,25 +141,25 @@ impl<B: StorageBackend> StorageBackend for Recording<B> {
 }
 
 impl StorageBackend for Overlay {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.bytes())
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.read_at(offset, out)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.read_at(offset, out)?)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.resize(len);
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.write_at(offset, data)
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.write_at(offset, data)?)
     }
 }
 
@@ -177,29 +180,29 @@ mod tests {
     }
 
     impl StorageBackend for Disk {
-        fn len(&self) -> io::Result<u64> {
+        fn len(&self) -> Result<u64, BackendError> {
             self.data.len()
         }
 
-        fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
             self.data.read(offset, out)
         }
 
-        fn set_len(&self, len: u64) -> io::Result<()> {
+        fn set_len(&self, len: u64) -> Result<(), BackendError> {
             self.data.set_len(len)
         }
 
-        fn sync_data(&self) -> io::Result<()> {
+        fn sync_data(&self) -> Result<(), BackendError> {
             self.syncs.fetch_add(1, Ordering::Relaxed);
             match self.is_full.load(Ordering::Relaxed) {
-                true => Err(io::ErrorKind::StorageFull.into()),
+                true => Err(io::Error::from(io::ErrorKind::StorageFull).into()),
                 false => Ok(()),
             }
         }
 
-        fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
             if self.is_full.load(Ordering::Relaxed) {
-                return Err(io::ErrorKind::StorageFull.into());
+                return Err(io::Error::from(io::ErrorKind::StorageFull).into());
             }
             self.data.write(offset, data)
         }

@@ -29,8 +29,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use redb::backends::FileBackend;
 use redb::{
-    Database, DatabaseError, Durability, ReadOnlyTable, ReadableDatabase, StorageBackend, Table,
-    TableDefinition, WriteTransaction,
+    Database, DatabaseError, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable,
+    StorageBackend, Table, TableDefinition, WriteTransaction,
 };
 
 use self::checksums::Checksums;
@@ -113,7 +113,7 @@ fn open_file(path: &Path) -> Result<Backend<FileBackend>, DatabaseError> {
     options.read(true).write(true).create(true).truncate(false);
     let file = options.open(path)?;
     let cached = file.try_clone().ok();
-    Ok((FileBackend::new(file)?, cached))
+    Ok((FileBackend::new(file), cached))
 }
 
 /// Also returns whether the pages that the file has already are verified when they are read.

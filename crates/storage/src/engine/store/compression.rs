@@ -275,7 +275,7 @@ impl Compressor {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rusd_proto::ids::{LeaseId, Revision};
 use rusd_storage::engine::{self, Direction, Engine, EngineKind, EngineOptions, Memory};
 use rusd_storage::{

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rusd_proto::ids::{LeaseId, Revision};
 use rusd_storage::engine::{Direction, Engine, Memory, Tree, WriteBatch};
 use rusd_storage::mvcc::{Cursor, Snapshot};

@@ -1,6 +1,9 @@
 //! redb. A flush saves the state of its allocator, so that it reopens quickly; a durable write does not pay for that.
 
-use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase, TableDefinition};
+use redb::{
+    CompactionMode, Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable,
+    TableDefinition,
+};
 
 use super::{Engine, Load, Settings};
 use crate::records::{Change, Key, number_of};
@@ -62,7 +65,7 @@ impl Engine for Redb {
     }
 
     async fn compact(&mut self) -> bool {
-        self.0.compact().unwrap();
+        self.0.compact(CompactionMode::Balanced).unwrap();
         true
     }
 }

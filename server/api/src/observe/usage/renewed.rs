@@ -55,7 +55,7 @@ impl Renewed {
         self.expiries.len() < OWN_MAX
             && (self
                 .all
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more))
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, one_more))
             .is_ok()
     }
 

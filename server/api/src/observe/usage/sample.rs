@@ -113,7 +113,7 @@ impl Sample {
 mod tests {
     use super::*;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     /// The operations and bytes under a prefix, and the number of kept operations under it.
     fn sum(sample: &Sample, now: u32, prefix: &str) -> (f64, f64, usize) {

@@ -123,7 +123,7 @@ impl Api {
         details.membership = self.steering.get().map(|it| it.status());
         details.settings.clone_from(&setup.settings);
         details.node.clone_from(&setup.node);
-        let exposure = Some(setup.exposure).filter(|_| !self.context.auth_enabled());
+        let exposure = (!self.context.auth_enabled()).then_some(setup.exposure);
         let probe = Probe {
             endpoint: String::new(),
             status: Maintenance::of(&self.context).status(),

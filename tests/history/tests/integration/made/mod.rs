@@ -2,7 +2,7 @@
 #![allow(dead_code)]
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rusd_history::{Answer, Event, Micros, Operation, Outcome, Request};
 use rusd_model::{Model, request};
 use rusd_proto::etcdserverpb::PutRequest;

@@ -151,7 +151,7 @@ impl PartReader {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 
