@@ -124,8 +124,8 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for AuthorityIo<I> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Protocol {
-    /// So many bytes of the preface have been seen.
-    Undecided(usize),
+    /// The bytes so far are the beginning of the preface.
+    Undecided,
     Http2,
     /// HTTP/1, or header blocks that are too long: nothing is looked at.
     Unguarded,
@@ -138,14 +138,14 @@ pub struct Frames {
     blocks: Blocks,
     /// What is left of the payload of a frame that passes.
     payload_left: usize,
-    /// The beginning of a frame header, or of a header block.
+    /// The beginning of the preface, of a frame header, or of a header block.
     kept: Vec<u8>,
 }
 
 impl Default for Frames {
     fn default() -> Self {
         Self {
-            protocol: Protocol::Undecided(0),
+            protocol: Protocol::Undecided,
             blocks: Blocks::default(),
             payload_left: 0,
             kept: Vec::new(),
@@ -221,7 +221,7 @@ impl Frames {
     fn next(&mut self, bytes: &[u8]) -> Next {
         match self.protocol {
             Protocol::Unguarded => return Next::Pass(bytes.len()),
-            Protocol::Undecided(matched) => return self.preface(matched, bytes),
+            Protocol::Undecided => return self.preface(bytes),
             Protocol::Http2 => {}
         }
         if self.payload_left > 0 {
@@ -250,17 +250,17 @@ impl Frames {
         }
     }
 
-    fn preface(&mut self, matched: usize, bytes: &[u8]) -> Next {
-        let expected = &PREFACE[matched..];
-        let length = expected.len().min(bytes.len());
-        self.protocol = if bytes[..length] != expected[..length] {
-            Protocol::Unguarded
-        } else if matched + length == PREFACE.len() {
-            Protocol::Http2
+    /// The preface passes whole, because hyper takes a part of it for a bad request in HTTP/1.
+    fn preface(&mut self, bytes: &[u8]) -> Next {
+        if bytes.starts_with(PREFACE) {
+            self.protocol = Protocol::Http2;
+            Next::Pass(PREFACE.len())
+        } else if PREFACE.starts_with(bytes) {
+            Next::Incomplete
         } else {
-            Protocol::Undecided(matched + length)
-        };
-        Next::Pass(length)
+            self.protocol = Protocol::Unguarded;
+            Next::Pass(bytes.len())
+        }
     }
 }
 
@@ -419,6 +419,16 @@ mod tests {
             frame(HEADERS, END_HEADERS | PADDED, b"\xff\x83"),
         ]);
         becomes(&bytes, &bytes);
+    }
+
+    #[test]
+    fn the_preface_passes_only_whole() {
+        for cut in 1..PREFACE.len() {
+            let (mut frames, mut out) = (Frames::default(), Vec::new());
+            assert_eq!((frames.take(&PREFACE[..cut], &mut out), out.len()), (0, 0));
+            assert_eq!(frames.take(&PREFACE[cut..], &mut out), 0);
+            assert_eq!(out, PREFACE);
+        }
     }
 
     #[test]
