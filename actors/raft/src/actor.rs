@@ -8,6 +8,7 @@ pub(crate) mod deferring;
 mod effects;
 mod inbox;
 mod report;
+mod yielding;
 
 use crate::core::{Core, Effect};
 use crate::limits;
@@ -136,11 +137,11 @@ impl Raft {
         }
     }
 
-    /// Lets the thread read the sockets of other members. actix leaves it only when the mailbox is empty, and the
-    /// mailbox fills again during each write.
+    /// Lets the thread read the sockets of other members. The mailbox fills again during each write, and actix's own
+    /// yield lets only the other actors run.
     fn yield_thread(&mut self, context: &mut Context<Self>) {
         self.inputs_since_yield = 0;
-        context.wait(actix::fut::wrap_future(tokio::task::yield_now()));
+        context.wait(actix::fut::wrap_future(yielding::to_the_runtime()));
     }
 
     fn drive(&mut self, context: &mut Context<Self>) {
