@@ -76,3 +76,4 @@ pub use transport::port::{Delivery, Port, Refused};
 pub use transport::probe::Probe;
 pub use transport::reply::{Dropped, Pending, Reply, Turn};
 pub use transport::ticker;
+pub use transport::yielding::yield_to_runtime;

@@ -8,7 +8,6 @@ pub(crate) mod deferring;
 mod effects;
 mod inbox;
 mod report;
-mod yielding;
 
 use crate::core::{Core, Effect};
 use crate::limits;
@@ -21,7 +20,7 @@ use rusd_messages::cells::outbox::Outbox;
 use rusd_messages::mvcc::Apply;
 use rusd_messages::peers::SendSnapshot;
 use rusd_messages::ticker::{Ticker, Ticking};
-use rusd_messages::{Clock, Port, Reply, RoleChanged};
+use rusd_messages::{Clock, Port, Reply, RoleChanged, yield_to_runtime};
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -141,7 +140,7 @@ impl Raft {
     /// yield lets only the other actors run.
     fn yield_thread(&mut self, context: &mut Context<Self>) {
         self.inputs_since_yield = 0;
-        context.wait(actix::fut::wrap_future(yielding::to_the_runtime()));
+        context.wait(actix::fut::wrap_future(yield_to_runtime()));
     }
 
     fn drive(&mut self, context: &mut Context<Self>) {

@@ -10,3 +10,4 @@ pub mod probe;
 mod receive;
 pub mod reply;
 pub mod ticker;
+pub mod yielding;

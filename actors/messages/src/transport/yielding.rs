@@ -22,7 +22,7 @@ impl Wake for Resume {
 }
 
 /// Completes after the runtime's other tasks have run. One task must make all polls.
-pub(super) fn to_the_runtime() -> impl Future<Output = ()> {
+pub fn yield_to_runtime() -> impl Future<Output = ()> {
     let mut resume = None;
     poll_fn(move |context| {
         let resume = resume.get_or_insert_with(|| {
