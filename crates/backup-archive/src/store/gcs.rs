@@ -36,7 +36,9 @@ pub(super) fn open(setup: &mut Setup<'_>) -> Result<Clients> {
         .filter(|it| it.1.contains("private_key"));
     let keys: Vec<_> = keys.map(|it| it.1.clone()).collect();
     setup.secrets.extend(keys);
+    // A batch of deletions needs the JSON API. All other requests use the XML API, and an endpoint may have only that.
     let mut builder = GoogleCloudStorageBuilder::new()
+        .with_disable_bulk_delete(true)
         .with_client_options(options)
         .with_http_connector(connector);
     for (key, value) in setup.settings() {
