@@ -11,6 +11,7 @@ import { href, parse } from "./lib/route.js";
 import { badge, button, iconButton, linkButton, pageHeader, sentence } from "./parts/controls.js";
 import { icon } from "./parts/icons.js";
 import { empty, explain, failure, loading, notice } from "./parts/states.js";
+import { view as overview } from "./views/overview/view.js";
 
 /** @import { Params } from "./lib/route.js" */
 /**
@@ -24,16 +25,16 @@ import { empty, explain, failure, loading, notice } from "./parts/states.js";
  * @property {string} name
  * @property {string} title
  * @property {import("./parts/icons.js").IconName} icon
- * @property {() => Promise<{view: View}>} fetch
+ * @property {() => Promise<{view: View}>} [fetch] The overview needs none: it must explain an outage at any moment.
  * @property {View} [open] Set once the view's module is loaded.
  */
 
-/** The first view loads alone. The others follow after this delay, so that they still open once the member is down. */
+/** The views that are not shown load after this delay, so that they still open once the member is down. */
 const PRELOAD_MS = 1000;
 
 /** @type {Entry[]} */
 const VIEWS = [
-  { name: "overview", title: "Overview", icon: "overview", fetch: () => import("./views/overview/view.js") },
+  { name: "overview", title: "Overview", icon: "overview", open: overview },
   { name: "usage", title: "Usage", icon: "usage", fetch: () => import("./views/usage/view.js") },
   { name: "keys", title: "Keys", icon: "key", fetch: () => import("./views/keys/view.js") },
   { name: "watch", title: "Live watch", icon: "watch", fetch: () => import("./views/watch.js") },
@@ -43,7 +44,7 @@ const VIEWS = [
 
 /** @param {Entry} entry */
 async function loadView(entry) {
-  entry.open = (await entry.fetch()).view;
+  if (entry.fetch) entry.open = (await entry.fetch()).view;
 }
 
 /**
