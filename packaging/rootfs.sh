@@ -11,6 +11,8 @@ ln -s rusdutl "$bin/etcdutl"
 # Static programs list no library.
 { ldd "$bin/rusd" "$bin/rusdutl" "$bin/rusdctl" 2>/dev/null | grep -oP '/\S+(?= \(0x)' || true; } | sort -u | while read -r library; do
     install -D "$library" "$root$library"
+    # The loader needs it for a library outside the standard directories.
+    install -D -m 644 -t "$root/etc" /etc/ld.so.cache
 done
 install -D -m 644 -t "$root/etc/ssl/certs" /etc/ssl/certs/ca-certificates.crt
 install -d "$root/var/etcd" "$root/var/lib/etcd"

@@ -36,7 +36,8 @@ func releasedImage(name string) func() (string, error) {
 			cp --remove-destination "$RUSD" "$NAME/usr/local/bin/rusd"
 			cp --remove-destination "$RUSDCTL" "$NAME/usr/local/bin/rusdctl"
 			# The image of static programs has no libraries.
-			ldd "$RUSD" "$RUSDCTL" | grep -oP '/\S+(?= \(0x)' | sort -u | xargs -I{} install -D {} "$NAME{}"`,
+			ldd "$RUSD" "$RUSDCTL" | grep -oP '/\S+(?= \(0x)' | sort -u | xargs -I{} install -D {} "$NAME{}"
+			install -m 644 -t "$NAME/etc" /etc/ld.so.cache`,
 			"RUSD="+os.Getenv(variable), "RUSDCTL="+os.Getenv(variable+"CTL"), "IMAGES="+directory("images"), "NAME="+name)
 	})
 }
