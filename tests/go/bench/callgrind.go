@@ -179,7 +179,7 @@ func (p *profiled) during(label string, names map[int]string, run func() error) 
 }
 
 // allocates matches the entry points of mimalloc that Rust's allocator calls.
-var allocates = regexp.MustCompile(`^mi_(malloc|zalloc|realloc)_aligned$`)
+var allocates = regexp.MustCompile(`^mi_w?(malloc|zalloc|realloc)(_small|_aligned)?$`)
 
 // parseProfile reads the totals of a profile in callgrind's format. The number after calls= includes the calls that were
 // not collected. So allocations are counted by the cost of the call instruction, which is on the line before.

@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/version"
 
 	h "rusd/tests/harness"
 )
@@ -21,9 +20,12 @@ var (
 	matcher = regexp.MustCompile(`\b([a-zA-Z_]{2,})(=~|!=|=)"([^"$]*)"`)
 )
 
-// mixin is the source of the alerts and dashboards of the etcd that the suites compare with.
+// mixinModule has etcd's alerts and dashboards. It is apart from the modules of the server, so it has its own pin.
+const mixinModule = "go.etcd.io/etcd/v3@v3.7.3"
+
+// mixin is the source of those alerts and dashboards.
 func mixin(t *testing.T) (source string) {
-	download := exec.Command("go", "mod", "download", "-json", "go.etcd.io/etcd/v3@v"+version.Version)
+	download := exec.Command("go", "mod", "download", "-json", mixinModule)
 	download.Dir = t.TempDir()
 	var module struct{ Dir string }
 	h.Check(t, json.Unmarshal(h.Need(download.Output())(t), &module))
