@@ -138,16 +138,19 @@ impl Insight {
         let client = upstream.client(token).with_aged_token();
         let mut observed = self.observe(upstream, client, compare_data).await;
         if self.needs_login(&observed, token.is_some()) {
-            if token.is_some() {
-                return Err(EtcdError::InvalidAuthToken);
-            }
             // Without a quorum the login fails, and the findings say why.
-            if let Ok(link) = upstream.link().await
+            if token.is_none()
+                && let Ok(link) = upstream.link().await
                 && upstream.log_in(&link).await.is_ok()
             {
                 observed = self
                     .observe(upstream, upstream.client(None), compare_data)
                     .await;
+            }
+            // Until now, another run with the old token must log in too, and not report that token.
+            self.last_login.set(Some(Instant::now()));
+            if token.is_some() {
+                return Err(EtcdError::InvalidAuthToken);
             }
         }
         if !rejects_token(&observed) {
@@ -165,11 +168,7 @@ impl Insight {
             false => LOGIN_INTERVAL,
         };
         let is_due = |at: Instant| at.elapsed() >= interval;
-        let is_needed = rejects_token(observed) && self.last_login.get().is_none_or(is_due);
-        if is_needed {
-            self.last_login.set(Some(Instant::now()));
-        }
-        is_needed
+        rejects_token(observed) && self.last_login.get().is_none_or(is_due)
     }
 
     async fn observe(&self, upstream: &Upstream, client: Client, compare_data: bool) -> Observed {
