@@ -68,7 +68,7 @@ test("rusdctl console logs in again when a restarted member has forgotten the to
   await withPage(browser, { url: `${await without.nextUrl()}#/leases`, refused }, async (page) => {
     await signIn(page, "root");
     await see(page, "No leases.");
-    const url = await withUser.nextUrl();
+    const url = `${await withUser.nextUrl()}#/leases`;
     const token = (await client.as("root")).token;
     await members[2].restart();
     await until("the restart", () =>
@@ -78,7 +78,16 @@ test("rusdctl console logs in again when a restarted member has forgotten the to
         .then((it) => /user name is empty/.test(it)),
     );
     await assert.rejects(new Client(members[2].url, token).get("k"), /invalid auth token/);
-    await withPage(browser, { url, refused }, assertHealthy);
+    await withPage(browser, { url, refused }, async (other) => {
+      await see(other, "No leases.");
+      // These diagnoses all begin with the old token.
+      const reports = await other.evaluate(async () => {
+        const { callOnce } = await import("./client/http.js");
+        return Promise.all([1, 2, 3].map(() => callOnce("rusd/insight/doctor", {}, { timeout: 60_000 })));
+      });
+      assert.doesNotMatch(JSON.stringify(reports), /auth token|Status calls/);
+      await assertHealthy(other);
+    });
 
     await click(page, "Overview", "link");
     await see(page, "Your login has expired");
