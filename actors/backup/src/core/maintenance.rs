@@ -3,7 +3,7 @@
 use super::{Activity, Core, SURVEY_INTERVALS, State};
 use crate::job::{Head, Listing, Maintained, Task};
 use rusd_backup_archive::plan::{MERGE_INTERVALS, Policy};
-use rusd_backup_archive::{Catalog, Claim, Intent, Inventory, Piece, Result, Sweep};
+use rusd_backup_archive::{Catalog, Claim, Intent, Inventory, Kind, Piece, Result, Sweep};
 use rusd_messages::{MemoryBudget, MemoryLimit};
 use tracing::info;
 
@@ -13,6 +13,8 @@ const PAUSE_MS_MAX: u64 = 600_000;
 /// able to merge the segments of the longest pause.
 const INTERVALS_PER_PAGE: u64 = 5;
 const PAUSE_INTERVALS: (u64, u64) = (MERGE_INTERVALS, 10 * MERGE_INTERVALS);
+/// While the store is unavailable, the pause may exceed a minute only up to this multiple of the failed task's time.
+const PAUSE_PER_TASK: u64 = 10;
 /// The longest wait of a new cluster's first base snapshot for an anchor.
 const ANCHOR_WAIT_MS: u64 = 5_000;
 /// A run reads back at most so many objects, and on average so many bytes.
@@ -28,7 +30,7 @@ pub(super) struct Maintenance {
     /// The head, if it was claimed with a longer retention than the cluster has now. A new timeline must follow it.
     pub outdated: Option<Claim>,
     is_running: bool,
-    /// When the running `Maintain` began.
+    /// When the running `List` or `Maintain` began.
     begun_ms: u64,
     /// Runs in a row that have failed.
     failures: u32,
@@ -106,6 +108,7 @@ impl Core {
             let intervals = (INTERVALS_PER_PAGE * self.maintenance.pages)
                 .clamp(PAUSE_INTERVALS.0, PAUSE_INTERVALS.1);
             self.maintenance.due_ms = self.now_ms + self.intervals_ms(intervals).min(PAUSE_MS_MAX);
+            self.maintenance.begun_ms = self.now_ms;
             self.run(Task::List);
         }
     }
@@ -260,16 +263,26 @@ impl Core {
 
     pub(super) fn end_maintenance(&mut self, result: Result<()>) {
         self.maintenance.is_running = false;
-        if (self
-            .failures
-            .note(Activity::Maintenance, result, self.now_ms))
-        .is_some()
-        {
+        let failure = result.as_ref().err().map(|it| it.kind);
+        (self.failures).note(Activity::Maintenance, result, self.now_ms);
+        let Some(kind) = failure else {
             self.maintenance.failures = 0;
             return self.maintain_soon_if_needed();
-        }
-        let pause_ms = self.paces_ms(SURVEY_INTERVALS << self.maintenance.failures.min(7));
-        self.maintenance.due_ms = self.now_ms + pause_ms.min(PAUSE_MS_MAX);
+        };
+        self.maintenance.due_ms = self.now_ms + self.pause_after_failure_ms(kind);
         self.maintenance.failures = self.maintenance.failures.saturating_add(1);
+    }
+
+    /// The pause doubles with each failure. An outage ends without notice, so its pause stops growing sooner.
+    /// Otherwise base snapshots would wait for minutes after the store works again. A long upload that keeps
+    /// failing still leaves most of the time to segments.
+    fn pause_after_failure_ms(&self, kind: Kind) -> u64 {
+        let took_ms = self.now_ms.saturating_sub(self.maintenance.begun_ms);
+        let longest_ms = match kind {
+            Kind::Unavailable => self.paces_ms(MERGE_INTERVALS).max(PAUSE_PER_TASK * took_ms),
+            _ => PAUSE_MS_MAX,
+        };
+        let doubled_ms = self.paces_ms(SURVEY_INTERVALS << self.maintenance.failures.min(7));
+        doubled_ms.min(longest_ms).min(PAUSE_MS_MAX)
     }
 }

@@ -3,23 +3,50 @@
 use super::*;
 use crate::job::Survey;
 use crate::relation::Relation;
+use rusd_backup_archive::ArchiveError;
 
 const INTERVAL_MS: u64 = 100;
 const EPOCH_MS: u64 = 1_800_000_000_000;
 
-#[test]
-fn marks_are_thinned_evenly_during_a_long_outage() {
+fn config(interval_ms: u64) -> Config {
     let policy = Policy {
-        interval_ms: INTERVAL_MS,
+        interval_ms,
         retention_ms: None,
     };
-    let config = Config {
+    Config {
         member: 1,
         cluster: 2,
         claim_id: 3,
         restored_from: None,
         policy,
-    };
+    }
+}
+
+#[test]
+fn the_pause_of_maintenance_depends_on_the_failure_and_on_its_cost() {
+    for (kind, took_s, expected_s) in [
+        (Kind::Unavailable, 0, [5, 10, 20, 40, 60, 60, 60, 60, 60]),
+        (Kind::Unavailable, 9, [5, 10, 20, 40, 80, 90, 90, 90, 90]),
+        (
+            Kind::Unavailable,
+            99,
+            [5, 10, 20, 40, 80, 160, 320, 600, 600],
+        ),
+        (Kind::Denied, 0, [5, 10, 20, 40, 80, 160, 320, 600, 600]),
+    ] {
+        let mut core = Core::new(config(1_000), Options::default(), 0);
+        core.now_ms = took_s * 1_000;
+        let pauses_s = expected_s.map(|_| {
+            core.end_maintenance(Err(ArchiveError::new(kind, "injected")));
+            (core.maintenance.due_ms - core.now_ms) / 1_000
+        });
+        assert_eq!(pauses_s, expected_s, "{kind:?} after {took_s} s");
+    }
+}
+
+#[test]
+fn marks_are_thinned_evenly_during_a_long_outage() {
+    let config = config(INTERVAL_MS);
     let (mut core, mut sample) = (Core::new(config, Options::default(), 0), Sample::default());
     sample.leader = Some(1);
     // Eight hours, during which the first survey gets no answer.

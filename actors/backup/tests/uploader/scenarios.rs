@@ -123,6 +123,21 @@ fn a_timeline_that_loses_its_log_before_the_first_segment_gets_a_successor() {
 }
 
 #[test]
+fn a_base_snapshot_follows_a_long_outage_within_sixty_intervals() {
+    let store = Store::new(0);
+    store.unavailable.set(Some("/base/"));
+    let mut cluster = started(&store, 1);
+    // Without a bound, the pause after this time would end 56 s later.
+    cluster.run(70_000, 0);
+    assert_eq!(failure(&cluster), Some(Kind::Unavailable));
+    assert!(store.catalog().windows().is_empty());
+    store.unavailable.set(None);
+    cluster.run(60 * INTERVAL_MS, 1);
+    assert_eq!(failure(&cluster), None);
+    cluster.check_newest();
+}
+
+#[test]
 fn an_idle_cluster_uploads_only_heartbeats_and_keeps_its_last_chain() {
     let store = Store::new(0);
     let mut cluster = started(&store, 3);

@@ -118,31 +118,6 @@ fn check_restores(cluster: &Cluster<'_>) {
     }
 }
 
-/// Ends the faults, and runs until their points could expire. That takes a new base snapshot and one retention period.
-///
-/// Maintenance doubles its pause after each failure, up to 32 s in these runs. The base snapshot waits for that pause.
-fn recover(cluster: &mut Cluster<'_>, seen: &mut Vec<Window>) {
-    let store = cluster.store;
-    store.failing_percent.set(0);
-    cluster.stalling_percent = 0;
-    heal(cluster);
-    let healed_ms = store.now_ms.get();
-    let mut end_ms = healed_ms + 3 * RETENTION_MS;
-    while store.now_ms.get() < end_ms {
-        cluster.write();
-        cluster.run(1_000, 0);
-        check_windows(cluster, seen);
-        let (now_ms, mut nodes) = (store.now_ms.get(), cluster.nodes.iter());
-        if let Some(failure) = nodes.find_map(|node| node.core.status().failure) {
-            assert!(
-                now_ms < healed_ms + 3 * RETENTION_MS,
-                "the backup still fails: {failure:?}"
-            );
-            end_ms = end_ms.max(now_ms + 2 * RETENTION_MS);
-        }
-    }
-}
-
 /// Returns the number of the last timeline.
 fn run(seed: u64, prepare: impl FnOnce(&mut Cluster<'_>)) -> u32 {
     let store = Store::new(seed);
@@ -163,9 +138,22 @@ fn run(seed: u64, prepare: impl FnOnce(&mut Cluster<'_>)) -> u32 {
             check_restores(&cluster);
         }
     }
-    recover(&mut cluster, &mut seen);
+    store.failing_percent.set(0);
+    cluster.stalling_percent = 0;
+    heal(&mut cluster);
+    for _ in 0..3 * RETENTION_MS / 1_000 {
+        cluster.write();
+        cluster.run(1_000, 0);
+        check_windows(&cluster, &mut seen);
+    }
     cluster.check_newest();
     assert_eq!(cluster.uploaders().len(), 1);
+    assert!(
+        cluster
+            .nodes
+            .iter()
+            .all(|node| node.core.status().failure.is_none())
+    );
     let (catalog, scratch) = (store.catalog(), std::env::temp_dir());
     let oldest_ms = catalog.windows()[0].start.time_ms - EPOCH_MS;
     assert!(
@@ -207,12 +195,6 @@ fn every_restorable_point_equals_the_model() {
         timelines.max() > Some(1) || seeds.count() == 1,
         "no seed has lost entries"
     );
-}
-
-/// In this seed, maintenance resumes 25 s after the faults end.
-#[test]
-fn points_expire_after_the_longest_pause_of_maintenance() {
-    run(14, |_| {});
 }
 
 #[test]

@@ -26,6 +26,8 @@ pub struct Store {
     pub skew_ms: Cell<i64>,
     /// Requests for names that contain this are denied.
     pub denied: Cell<Option<&'static str>>,
+    /// Writes of names that contain this fail as in an outage.
+    pub unavailable: Cell<Option<&'static str>>,
     /// Writes of names that contain this succeed, and have no effect.
     pub swallowed: Cell<Option<&'static str>>,
     pub is_directory: Cell<bool>,
@@ -50,6 +52,7 @@ impl Store {
             other_requests: Cell::new(0),
             skew_ms: Cell::new(0),
             denied: Cell::new(None),
+            unavailable: Cell::new(None),
             swallowed: Cell::new(None),
             is_directory: Cell::new(false),
             page_objects: Cell::new(1_000),
@@ -147,6 +150,9 @@ impl Store {
             |part: &Cell<Option<&str>>| part.get().is_some_and(|it| write.0.contains(it));
         if is_named(&self.denied) {
             return Err(ArchiveError::new(Kind::Denied, "injected"));
+        }
+        if is_named(&self.unavailable) {
+            return Err(ArchiveError::new(Kind::Unavailable, "injected"));
         }
         if is_named(&self.swallowed) {
             return Ok(());
