@@ -148,6 +148,12 @@ impl<'a> Reader<'a> {
         self.count(1)?;
         let (value, anchor) = match event {
             Event::Scalar(text, style, anchor, tag) => {
+                if text.contains(":\t") {
+                    let line = self.line;
+                    self.oddities.push(format!(
+                        "line {line}: the value keeps its tab after a colon: write a space if you mean one"
+                    ));
+                }
                 (scalar(&text, style, tag.as_deref()), anchor)
             }
             Event::SequenceStart(anchor, _) => (self.list(depth)?, anchor),
@@ -422,7 +428,10 @@ mod tests {
             ("k:\t\r\n  x:\t1\r\n", table(&[("x", Yaml::Int(1))])),
             ("k:\t{x:\t1}", table(&[("x", Yaml::Int(1))])),
         ] {
-            assert_eq!(root(written), table(&[("k", value)]), "{written:?}");
+            let Document { root, oddities } = read(written).unwrap();
+            let warns = oddities.iter().any(|it| it.contains("keeps its tab"));
+            assert_eq!(warns, value == text("a:\tb"), "{written:?}");
+            assert_eq!(root, table(&[("k", value)]), "{written:?}");
         }
     }
 
