@@ -264,6 +264,8 @@ pub enum Uploaded {
 pub struct Maintained {
     /// The base that was uploaded.
     pub base: Option<Base>,
+    /// Whether a base was written, even if it cannot be used.
+    pub has_written_base: bool,
     /// Whether it was read back whole.
     pub is_read_back: bool,
     /// The index through which the current timeline has a damaged object, or 0.

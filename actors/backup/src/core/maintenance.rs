@@ -34,6 +34,8 @@ pub(super) struct Maintenance {
     begun_ms: u64,
     /// Runs in a row that have failed.
     failures: u32,
+    /// The base snapshots that those runs have written. Each stays in the archive for the retention period.
+    written_bases: u32,
     /// A timeline, and the index through which its log has a damaged object.
     damaged: (u32, u64),
     /// What the running `Maintain` reads back.
@@ -237,6 +239,8 @@ impl Core {
 
     pub(super) fn take_maintained(&mut self, maintained: Maintained) {
         self.maintenance.damaged.1 = maintained.damaged_through;
+        let written = u32::from(maintained.has_written_base);
+        self.maintenance.written_bases = self.maintenance.written_bases.saturating_add(written);
         if let Some(base) = maintained.base {
             info!(
                 object = base.name(),
@@ -266,7 +270,7 @@ impl Core {
         let failure = result.as_ref().err().map(|it| it.kind);
         (self.failures).note(Activity::Maintenance, result, self.now_ms);
         let Some(kind) = failure else {
-            self.maintenance.failures = 0;
+            (self.maintenance.failures, self.maintenance.written_bases) = (0, 0);
             return self.maintain_soon_if_needed();
         };
         self.maintenance.due_ms = self.now_ms + self.pause_after_failure_ms(kind);
@@ -274,15 +278,19 @@ impl Core {
     }
 
     /// The pause doubles with each failure. An outage ends without notice, so its pause stops growing sooner.
-    /// Otherwise base snapshots would wait for minutes after the store works again. A long upload that keeps
-    /// failing still leaves most of the time to segments.
+    /// Otherwise base snapshots would wait for minutes after the store works again. That does not apply to runs that
+    /// are costly, in time or in stored base snapshots.
     fn pause_after_failure_ms(&self, kind: Kind) -> u64 {
+        let doubled_ms = |times: u32| self.paces_ms(SURVEY_INTERVALS << times.min(7));
         let took_ms = self.now_ms.saturating_sub(self.maintenance.begun_ms);
         let longest_ms = match kind {
-            Kind::Unavailable => self.paces_ms(MERGE_INTERVALS).max(PAUSE_PER_TASK * took_ms),
+            Kind::Unavailable => (self.paces_ms(MERGE_INTERVALS))
+                .max(PAUSE_PER_TASK * took_ms)
+                .max(doubled_ms(self.maintenance.written_bases)),
             _ => PAUSE_MS_MAX,
         };
-        let doubled_ms = self.paces_ms(SURVEY_INTERVALS << self.maintenance.failures.min(7));
-        doubled_ms.min(longest_ms).min(PAUSE_MS_MAX)
+        doubled_ms(self.maintenance.failures)
+            .min(longest_ms)
+            .min(PAUSE_MS_MAX)
     }
 }

@@ -89,6 +89,7 @@ impl Worker<'_> {
                 let Some(written) = written else {
                     return Ok(());
                 };
+                done.has_written_base = true;
                 written.note().write(self.objects)?;
                 let read = self.read_back(&Piece::Base(written.base, written.sum));
                 let is_bad = |it: &ArchiveError| matches!(it.kind, Kind::Damaged | Kind::Missing);

@@ -138,6 +138,19 @@ fn a_base_snapshot_follows_a_long_outage_within_sixty_intervals() {
 }
 
 #[test]
+fn base_snapshots_that_get_no_checksum_are_repeated_ever_more_rarely() {
+    let store = Store::new(0);
+    let mut config = config();
+    config.policy.retention_ms = None;
+    store.unavailable.set(Some("/note/sum"));
+    let mut cluster = Cluster::new(&store, 1, config);
+    // Pauses that double from 0.5 s allow eight attempts in this time.
+    cluster.run(70_000, 1);
+    assert_eq!(failure(&cluster), Some(Kind::Unavailable));
+    assert_eq!(store.catalog().timeline(1).bases.len(), 8);
+}
+
+#[test]
 fn an_idle_cluster_uploads_only_heartbeats_and_keeps_its_last_chain() {
     let store = Store::new(0);
     let mut cluster = started(&store, 3);
