@@ -151,7 +151,7 @@ impl<'a> Reader<'a> {
                 if text.contains(":\t") {
                     let line = self.line;
                     self.oddities.push(format!(
-                        "line {line}: the value keeps its tab after a colon: write a space if you mean one"
+                        "line {line}: the value that begins here has a tab after a colon: write a space unless you mean a tab"
                     ));
                 }
                 (scalar(&text, style, tag.as_deref()), anchor)
@@ -429,7 +429,7 @@ mod tests {
             ("k:\t{x:\t1}", table(&[("x", Yaml::Int(1))])),
         ] {
             let Document { root, oddities } = read(written).unwrap();
-            let warns = oddities.iter().any(|it| it.contains("keeps its tab"));
+            let warns = oddities.iter().any(|it| it.contains("has a tab"));
             assert_eq!(warns, value == text("a:\tb"), "{written:?}");
             assert_eq!(root, table(&[("k", value)]), "{written:?}");
         }
