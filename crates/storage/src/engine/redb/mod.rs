@@ -1,4 +1,4 @@
-//! redb 4 as an engine: a copy-on-write B+tree in one file.
+//! redb as an engine: a copy-on-write B+tree in one file.
 //!
 //! - `write` is a transaction that commits without durability: its pages stay
 //!   in redb's write buffer, or go to the file unsynced where the buffer is
@@ -8,6 +8,8 @@
 //!   that was committed before. It saves the allocator's state too, so that
 //!   opening after a crash need not rebuild it. There is one write
 //!   transaction at a time, so writes wait while the disk syncs.
+//! - Deleted pages can be reused only after a durable commit. A `write` makes
+//!   one first if it would otherwise take much new space in their place.
 //! - Readers share one read transaction per write: it is replaced when a write
 //!   commits. That is cheaper than one per read, and since it does not outlive
 //!   the next write it hardly delays the reuse of pages.
@@ -54,6 +56,9 @@ const TABLE: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("rusd
 /// How much of a bulk load is one transaction.
 const LOAD_BATCH_BYTES: usize = 8 << 20;
 
+/// The most that is written to new pages while as much deleted data waits for a durable commit.
+const WASTED_BYTES_MAX: usize = 2 << 20;
+
 type ReadTable = ReadOnlyTable<&'static [u8], &'static [u8]>;
 type WriteTable<'txn> = Table<'txn, &'static [u8], &'static [u8]>;
 
@@ -69,8 +74,15 @@ pub struct Redb {
 
 struct Writer {
     db: Database,
-    /// Something was written since the last persist.
-    unpersisted: bool,
+    /// What was changed since the last persist, if anything.
+    unpersisted: Option<Change>,
+}
+
+/// The size of what transactions have changed.
+#[derive(Clone, Copy, Default)]
+struct Change {
+    written_bytes: usize,
+    deleted_bytes: usize,
 }
 
 fn error(dir: &Path, action: &str, failed: redb::Error) -> EngineError {
@@ -190,7 +202,7 @@ impl Redb {
             dir: dir.to_owned(),
             writer: Mutex::new(Some(Writer {
                 db,
-                unpersisted: false,
+                unpersisted: None,
             })),
             view: ArcSwapOption::from_pointee(table),
             last_error,
@@ -206,24 +218,31 @@ impl Redb {
         view.ok_or(EngineError::Closed { engine: NAME })
     }
 
-    /// Runs `fill` in a transaction and makes it visible.
+    /// Whether this batch would grow the file by much that deleted pages could hold. The file never shrinks.
+    fn would_waste_space(&self, batch: &WriteBatch) -> bool {
+        let change = self.writer.lock().as_ref().and_then(|it| it.unpersisted);
+        change.is_some_and(|it| {
+            it.deleted_bytes.min(it.written_bytes + batch.bytes()) > WASTED_BYTES_MAX
+        })
+    }
+
+    /// Runs `fill` in a transaction and makes it visible. `fill` adds to the change since the last persist.
     fn transaction(
         &self,
-        fill: impl FnOnce(&mut WriteTable<'_>) -> Result<(), redb::Error>,
+        fill: impl FnOnce(&mut WriteTable<'_>, &mut Change) -> Result<(), redb::Error>,
     ) -> Result<(), EngineError> {
         let mut writer = self.writer.lock();
         let Some(writer) = &mut *writer else {
             return Err(EngineError::Closed { engine: NAME });
         };
-        let db = &writer.db;
+        let (db, change) = (&writer.db, writer.unpersisted.get_or_insert_default());
         let written = || -> Result<ReadTable, redb::Error> {
             let mut transaction = db.begin_write()?;
             transaction.set_durability(Durability::None)?;
-            fill(&mut transaction.open_table(TABLE)?)?;
+            fill(&mut transaction.open_table(TABLE)?, change)?;
             transaction.commit()?;
             read_table(db)
         };
-        writer.unpersisted = true;
         let table = as_writer(written).map_err(|failed| self.error("write", failed))?;
         self.view.store(Some(Arc::new(table)));
         Ok(())
@@ -307,11 +326,19 @@ impl Engine for Redb {
         if batch.is_empty() {
             return self.view().map(drop);
         }
-        self.transaction(|table| {
+        if self.would_waste_space(batch) {
+            self.persist()?;
+        }
+        self.transaction(|table, change| {
+            change.written_bytes += batch.bytes();
             for op in batch.ops() {
                 match op {
                     Op::Put { key, value } => drop(table.insert(&key[..], &value[..])?),
-                    Op::Delete { key } => drop(table.remove(&key[..])?),
+                    Op::Delete { key } => {
+                        let deleted = table.remove(&key[..])?;
+                        change.deleted_bytes +=
+                            deleted.map_or(0, |it| key.len() + it.value().len());
+                    }
                 }
             }
             Ok(())
@@ -323,9 +350,9 @@ impl Engine for Redb {
         let Some(writer) = &mut *writer else {
             return Err(EngineError::Closed { engine: NAME });
         };
-        if writer.unpersisted {
+        if writer.unpersisted.is_some() {
             commit_durably(&writer.db).map_err(|failed| self.error("persist", failed))?;
-            writer.unpersisted = false;
+            writer.unpersisted = None;
         }
         Ok(())
     }
@@ -336,7 +363,7 @@ impl Engine for Redb {
     ) -> Result<(), EngineError> {
         let mut more = true;
         while more {
-            self.transaction(|table| {
+            self.transaction(|table, _| {
                 let mut bytes = 0;
                 more = false;
                 for (key, value) in &mut *sorted {
@@ -378,9 +405,42 @@ impl Engine for Redb {
         let Some(writer) = writer.take() else {
             return Ok(());
         };
-        if writer.unpersisted {
+        if writer.unpersisted.is_some() {
             commit_durably(&writer.db).map_err(|failed| self.error("persist", failed))?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::engine::EngineKind;
+
+    #[test]
+    fn puts_reuse_the_pages_of_deletes_that_were_not_persisted() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = EngineOptions {
+            kind: EngineKind::Redb,
+            cache_bytes: 8 << 20,
+        };
+        let engine = Redb::open(dir.path(), &options, false).unwrap();
+        let (key, value) = (|n: u8| Bytes::from(vec![n]), Bytes::from(vec![7; 100_000]));
+        let put_and_persist = |keys: std::ops::Range<u8>| {
+            for n in keys {
+                let mut batch = WriteBatch::new();
+                batch.put(key(n), value.clone());
+                engine.write(&batch).unwrap();
+            }
+            engine.persist().unwrap();
+            // Not its blocks: redb takes the unwritten end of its file as readily as freed pages.
+            std::fs::metadata(dir.path().join(FILE)).unwrap().len()
+        };
+        let before = put_and_persist(0..120);
+        let mut deletes = WriteBatch::new();
+        (0..120).for_each(|n| deletes.delete(key(n)));
+        engine.write(&deletes).unwrap();
+        assert_eq!(put_and_persist(120..240), before);
     }
 }
