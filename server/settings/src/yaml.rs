@@ -151,7 +151,7 @@ impl<'a> Reader<'a> {
                 if text.contains(":\t") {
                     let line = self.line;
                     self.oddities.push(format!(
-                        "line {line}: the value that begins here has a tab after a colon: write a space unless you mean a tab"
+                        "line {line}: this value has a tab after a colon: write a space unless you mean a tab"
                     ));
                 }
                 (scalar(&text, style, tag.as_deref()), anchor)
