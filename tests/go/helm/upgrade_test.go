@@ -121,6 +121,38 @@ func TestUpgradeFromTheSecondChart(t *testing.T) {
 	})
 }
 
+// The release has TLS, a login and a backup. The commands are those of docs/helm.md.
+func TestUpgradeByTheManual(t *testing.T) {
+	onlyInLongForm(t)
+	r := newRelease(t, "manual")
+	r.createArchive()
+	r.run("helm install rusd " + r.chartOf(thirdChart) + " --wait " + secure + backup + thirdImage)
+	r.logIn()
+	members := r.check(3)
+	r.awaitBackup()
+
+	steps := h.Chapters("helm.md")["Upgrades"]["Upgrades"]
+	place := fmt.Sprintf("cd %q; ln -sfn $OLDPWD/packaging .\n", directory("files", r.namespace))
+	// The runbook gives this change for the image 1.3.0.
+	r.runPrepared(strings.Replace(chartRunbooks()["Save a snapshot"][0], "rusdctl chart as-root etcdctl", "etcdctl "+r.login[0], 1))
+	r.run(place + steps[0] + "\nsed -i 's/repository: third/repository: rusd/; s/tag: .*/tag: \"new\"/' mine.yaml")
+	for _, step := range []struct {
+		script string
+		isOld  bool
+	}{{place + steps[1], false}, {"helm rollback rusd 1 --wait", true}} {
+		r.runWithWrites(step.script)
+		r.equal("the members", r.check(3), members)
+		for i := range 3 {
+			version := h.Need(output(r.member(i).command("rusd", "--version")))(r)
+			if strings.Contains(version, "1.3.0") != step.isOld {
+				t.Fatalf("the member %d runs %s after %s", i, version, step.script)
+			}
+		}
+		r.equal("the users", r.query(0, "user", "list"), "root")
+		r.awaitBackup()
+	}
+}
+
 // Helm must issue a certificate with the CA of the hook.
 func TestReturnToTheHooksWithoutARole(t *testing.T) {
 	onlyInLongForm(t)
