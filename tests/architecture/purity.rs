@@ -45,6 +45,8 @@ const CORES: &[&str] = &[
     "actors/mvcc/src/core/",
     "actors/mvcc/src/engine/checkpoint.rs",
     "actors/mvcc/src/engine/core.rs",
+    "actors/mvcc/src/engine/retiring.rs",
+    "actors/mvcc/src/engine/room.rs",
     "actors/mvcc/src/engine/shrink.rs",
     "actors/mvcc/src/events.rs",
     "actors/mvcc/src/turns.rs",

@@ -19,9 +19,11 @@ import (
 
 const largeBytes = 100_000
 
-// putLarge writes a value that does not compress, and differs for each n.
+// largeValue does not compress, and differs for each n.
+func largeValue(n int) []byte { return sha3.SumSHAKE128(fmt.Append(nil, n), largeBytes) }
+
 func putLarge(t *testing.T, client pb.KVClient, key, n int) (*pb.PutResponse, error) {
-	value := sha3.SumSHAKE128(fmt.Append(nil, n), largeBytes)
+	value := largeValue(n)
 	for began := time.Now(); ; {
 		put, err := client.Put(t.Context(), &pb.PutRequest{Key: fmt.Appendf(nil, "k%05d", key), Value: value})
 		// A write waits a few seconds for the engine to catch up. On a busy machine it is then refused, and not proposed.

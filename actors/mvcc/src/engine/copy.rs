@@ -162,6 +162,10 @@ impl<T: Target> Copy<T> {
         self
     }
 
+    pub(super) fn target(&self) -> &T {
+        &self.target
+    }
+
     /// Of what is copied so far.
     pub(super) fn tally(&self) -> Tally {
         self.tally

@@ -3,6 +3,7 @@
 use super::copy::{Copy, CopyError, Damage, PAGE_BYTES};
 use super::core::{Defragmented, NOT_NEEDED, Purpose};
 use super::increment::Increment;
+use super::room::Room;
 use super::thread::Writer;
 use super::{EngineReplaced, Job, Work};
 use crate::metrics::{CHECKPOINT_FAILURES, DEFRAG_INFLIGHT, DEFRAG_SECONDS};
@@ -13,7 +14,7 @@ use rusd_messages::{Index, fatal};
 use rusd_proto::EtcdError;
 use rusd_storage::LogPosition;
 use rusd_storage::engine::{
-    CheckpointFile, EngineError, Parts, Proven, Rewrite, SealedParts, Tally, WriteBatch,
+    CheckpointFile, Engine, EngineError, Parts, Proven, Rewrite, SealedParts, Tally, WriteBatch,
     check_checkpoint_room, check_room,
 };
 use rusd_storage::mvcc::verify_files;
@@ -32,7 +33,7 @@ const VERIFY_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 /// The copy under way.
 pub(super) enum Copying {
     /// To take the place of the live engine.
-    Defragmentation(Copy<Rewrite>),
+    Defragmentation(Copy<Rewrite>, Room),
     /// To be kept beside it.
     Checkpoint(Copy<CheckpointFile>),
     /// The same, of a large engine.
@@ -42,7 +43,7 @@ pub(super) enum Copying {
 impl Copying {
     fn step(&mut self, parts: &mut Parts) -> Result<bool, CopyError> {
         match self {
-            Self::Defragmentation(copy) => copy.step(),
+            Self::Defragmentation(copy, _) => copy.step(),
             Self::Checkpoint(copy) => copy.step(),
             Self::Increment(increment) => increment.step(parts),
         }
@@ -56,9 +57,35 @@ impl Copying {
         }
     }
 
+    /// Reserves a defragmentation's disk space for a change. `written_bytes` is given the bytes copied so far.
+    /// A checkpoint leaves a wide margin instead.
+    pub(super) fn reserve(
+        &mut self,
+        live: &dyn Engine,
+        written_bytes: impl FnOnce(u64) -> u64,
+        removed_bytes: u64,
+    ) -> Result<(), CopyError> {
+        let Self::Defragmentation(copy, room) = self else {
+            return Ok(());
+        };
+        let target = copy.target();
+        let check = |bytes| check_room(target.dir(), bytes);
+        let persist_copy = || target.engine().persist();
+        let persist_live =
+            || (live.persist()).map_err(|error| fatal("persisting the engine", &error));
+        let written_bytes = written_bytes(copy.tally().bytes);
+        room.reserve(
+            written_bytes,
+            removed_bytes,
+            check,
+            [&persist_copy, &persist_live],
+        )
+        .map_err(CopyError::Copy)
+    }
+
     pub(super) fn tee(&mut self, batch: &WriteBatch) -> Result<(), CopyError> {
         match self {
-            Self::Defragmentation(copy) => copy.tee(batch),
+            Self::Defragmentation(copy, _) => copy.tee(batch),
             Self::Checkpoint(copy) => copy.tee(batch),
             Self::Increment(increment) => increment.tee(batch),
         }
@@ -66,7 +93,7 @@ impl Copying {
 
     fn abandon(self, parts: &mut Parts) -> Result<(), EngineError> {
         match self {
-            Self::Defragmentation(copy) => copy.end().0.abandon(),
+            Self::Defragmentation(copy, _) => copy.end().0.abandon(),
             Self::Checkpoint(copy) => copy.end().0.abandon(),
             Self::Increment(increment) => {
                 parts.abandon();
@@ -136,7 +163,8 @@ impl Writer {
         tracing::info!("starting defragmentation");
         DEFRAG_INFLIGHT.set(1);
         let copy = Copy::begin(live, target, Damage::Copied);
-        Ok(Copying::Defragmentation(copy))
+        let room = Room::new(self.engines.options().kind);
+        Ok(Copying::Defragmentation(copy, room))
     }
 
     fn begin_checkpoint(&mut self) -> Result<Copying, EngineError> {
@@ -165,19 +193,21 @@ impl Writer {
     }
 
     pub(super) fn copy_page(&mut self) {
-        if let Err(error) = self.check_room() {
-            return self.copy_failed(CopyError::Copy(error));
-        }
+        let room = self.check_room().map_err(CopyError::Copy);
         let Some(copying) = &mut self.copying else {
             return;
         };
-        if let Copying::Defragmentation(_) = copying
+        if let Copying::Defragmentation(..) = copying
             && let Err(why) = (self.links.check_memory)()
         {
             return self.core.copy_failed(why);
         }
         self.core.copy_advanced(copying.step_bytes());
-        let stepped = copying.step(&mut self.parts);
+        let stored_bytes = self.engine.tally().unwrap_or_default().bytes;
+        let page_bytes = |copied| stored_bytes.saturating_sub(copied).min(PAGE_BYTES as u64);
+        let stepped = room
+            .and_then(|()| copying.reserve(&*self.engine, page_bytes, 0))
+            .and_then(|()| copying.step(&mut self.parts));
         if let Copying::Increment(increment) = copying {
             let took_ms = increment.compression_time.as_millis() as u64;
             self.core.page_compressed(took_ms);
@@ -202,16 +232,24 @@ impl Writer {
                 }
                 fatal("scanning the engine to copy it", &error)
             }
-            error => self.core.copy_failed(error.to_string()),
+            error => {
+                // The batch that is being written may need its space.
+                self.remove_copy();
+                self.core.copy_failed(error.to_string());
+            }
         }
     }
 
-    pub(super) fn abandon_copy(&mut self, purpose: Purpose, why: &str) {
+    fn remove_copy(&mut self) {
         if let Some(copying) = self.copying.take()
             && let Err(error) = copying.abandon(&mut self.parts)
         {
             tracing::warn!(%error, "cannot remove the unfinished copy; the next start removes it");
         }
+    }
+
+    pub(super) fn abandon_copy(&mut self, purpose: Purpose, why: &str) {
+        self.remove_copy();
         match purpose {
             Purpose::Defragmentation => {
                 tracing::warn!(error = why, "aborted defragmentation");
@@ -230,7 +268,7 @@ impl Writer {
         covers: EnginePersisted,
         replies: Vec<Defragmented>,
     ) {
-        let Some(Copying::Defragmentation(copy)) = self.copying.take() else {
+        let Some(Copying::Defragmentation(copy, _)) = self.copying.take() else {
             return;
         };
         let switch = || self.engines.try_switch(copy.end().0);
@@ -257,6 +295,7 @@ impl Writer {
         self.engine = self.engines.engine();
         let _stopped = self.links.persisted.deliver(covers);
         let engine = self.engine.clone();
+        self.retiring.begin();
         let _stopped = self
             .links
             .replaced
@@ -293,7 +332,7 @@ impl Writer {
                 };
                 Some((file, tally, Some(sealed)))
             }
-            Copying::Defragmentation(_) => None,
+            Copying::Defragmentation(..) => None,
         }
     }
 

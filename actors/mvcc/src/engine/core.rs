@@ -140,6 +140,7 @@ pub struct Core {
     completing: Option<(Index, u64)>,
     /// Those who want a defragmentation once the checkpoint under way is done.
     waiting: Vec<Defragmented>,
+    removed_bytes: u64,
     unpersisted_bytes: usize,
     /// What the last persist was asked for.
     persisting_bytes: usize,
@@ -161,6 +162,7 @@ impl Core {
             copying: None,
             completing: None,
             waiting: Vec::new(),
+            removed_bytes: 0,
             unpersisted_bytes: 0,
             persisting_bytes: 0,
             persist_at_ms: None,
@@ -178,6 +180,11 @@ impl Core {
         let copying = self.copying.as_ref()?;
         let is_unrequested = copying.is_automatic && copying.replies.is_empty();
         is_unrequested.then(|| self.shrinking.room_bytes(copying.has_begun))
+    }
+
+    /// By how much the last [`Action::Write`] shrinks the data.
+    pub(super) fn removed_bytes(&self) -> u64 {
+        self.removed_bytes
     }
 
     /// What is to be done now. `work_waits`: whether there is work that has not been taken in yet.
@@ -342,9 +349,10 @@ impl Core {
     }
 
     fn note_write(&mut self, write: &Write) {
+        let used_bytes = write.progress.sizes.used_bytes();
+        self.removed_bytes = self.progress.sizes.used_bytes().saturating_sub(used_bytes);
         self.progress = write.progress;
-        self.shrinking
-            .wrote(self.now_ms, write.progress.sizes.used_bytes());
+        self.shrinking.wrote(self.now_ms, used_bytes);
         self.checkpoints.company(write.progress.has_company);
         let purpose = Purpose::Checkpoint;
         let is_needless =

@@ -21,6 +21,8 @@ pub mod core;
 mod increment;
 mod install;
 mod persist;
+mod retiring;
+mod room;
 mod scrub;
 mod shrink;
 mod thread;
@@ -116,7 +118,7 @@ pub enum Work {
     },
     /// Make the state of another member the live engine, and say so.
     Install(Install, Port<StateSwitched>),
-    /// Nobody reads from this engine any more.
+    /// Nobody reads from this engine any more. After an [`EngineReplaced`], other work waits for this or for `Close`.
     Retire {
         /// The engine that was replaced.
         retired: Retired,
@@ -243,6 +245,7 @@ impl EngineWriter {
             pins: Arc::default(),
             is_misnamed: false,
             copying: None,
+            retiring: Default::default(),
             proof: None,
             persister: Persister::spawn(links.persisted.clone())?,
             links,

@@ -4,6 +4,7 @@
 use super::copying::{Copying, Proof};
 use super::core::{Action, Core};
 use super::persist::Persister;
+use super::retiring::Retiring;
 use super::scrub::Scrubber;
 use super::{DiskSpace, EngineLinks, Job, Work};
 use crate::core::Write;
@@ -36,6 +37,7 @@ pub(super) struct Writer {
     /// `CURRENT` may name an abandoned copy, which needs the log from its switch on.
     pub(super) is_misnamed: bool,
     pub(super) copying: Option<Copying>,
+    pub(super) retiring: Retiring,
     /// The records of a large checkpoint, and when all of them were last read back.
     pub(super) parts: Parts,
     pub(super) parts_verified: Instant,
@@ -63,7 +65,8 @@ impl Writer {
                 now = Instant::now();
                 continue;
             }
-            let action = self.core.next(now_ms, !queue.is_empty());
+            let work_waits = !queue.is_empty() || self.retiring.has_due();
+            let action = self.core.next(now_ms, work_waits);
             CHECKPOINT_MISSING.set(self.core.checkpoints().is_missing().into());
             let is_write = matches!(action, Action::Write(_));
             match action {
@@ -88,14 +91,14 @@ impl Writer {
         }
     }
 
-    fn wait(&self, queue: &flume::Receiver<Job>, until_ms: Option<u64>) -> Option<Job> {
-        match until_ms {
+    fn wait(&mut self, queue: &flume::Receiver<Job>, until_ms: Option<u64>) -> Option<Job> {
+        self.retiring.next_job(|| match until_ms {
             None => queue.recv().ok(),
             Some(until_ms) => {
                 let deadline = self.epoch + Duration::from_millis(until_ms);
                 queue.recv_deadline(deadline).ok()
             }
-        }
+        })
     }
 
     fn take_news(&mut self) {
@@ -205,8 +208,10 @@ impl Writer {
     }
 
     fn write_part(&mut self, part: &WriteBatch) -> Result<(), EngineError> {
+        let (bytes, removed_bytes) = (part.bytes() as u64, self.core.removed_bytes());
         if let Some(copying) = &mut self.copying
-            && let Err(error) = copying.tee(part)
+            && let Err(error) = (copying.reserve(&*self.engine, |_| bytes, removed_bytes))
+                .and_then(|()| copying.tee(part))
         {
             self.copy_failed(error);
         }

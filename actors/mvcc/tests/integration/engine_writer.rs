@@ -275,6 +275,26 @@ fn m_03_batches_are_written_between_the_pages_of_a_defragmentation() {
     world.stop();
 }
 
+/// The batches may need the space of the old engine. More of them are sent than the writer's queue holds.
+#[test]
+fn batches_after_a_defragmentation_wait_for_the_removal_of_the_old_engine() {
+    let base = tempfile::tempdir().unwrap();
+    let mut world = World::start_with(base.path(), None);
+    let (reply, done) = Reply::channel();
+    world.writer.send(Work::Defragment { reply });
+    assert_eq!(done.wait().unwrap(), Ok(()));
+    let EngineReplaced { engine, retired } = world.replaced.wait(PATIENCE).unwrap();
+    for _ in 0..20 {
+        world.write(10, 0);
+    }
+    assert_eq!(engine.get(&own_key(1)).unwrap(), None);
+    world.writer.send(Work::Retire { retired });
+    while world.wait_for(|_| true).applied < Index(20) {}
+    assert!((1..=20).all(|index| engine.get(&own_key(index)).unwrap().is_some()));
+    drop(engine);
+    world.stop();
+}
+
 #[test]
 fn a_defragmentation_waits_for_the_checkpoint_under_way() {
     let base = tempfile::tempdir().unwrap();

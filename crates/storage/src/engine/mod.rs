@@ -141,7 +141,7 @@ impl EngineStats {
 pub enum EngineKind {
     /// sled 0.34.
     Sled,
-    /// redb 4.
+    /// redb.
     #[default]
     Redb,
     /// Our own, the crate `store`.

@@ -2,8 +2,8 @@
 //!
 //! - `write` is a transaction that commits without durability: its pages stay
 //!   in redb's write buffer, or go to the file unsynced where the buffer is
-//!   full. A crash leaves the last durable commit, so what survives is always
-//!   the prefix of the batches that the last `persist` covered.
+//!   full. A crash leaves the last durable commit: a prefix of the batches, with
+//!   at least those that the last `persist` covered.
 //! - `persist` is an empty transaction that commits durably, and with it all
 //!   that was committed before. It saves the allocator's state too, so that
 //!   opening after a crash need not rebuild it. There is one write
