@@ -6,6 +6,7 @@ use crate::lost_data::{copy, put_back};
 use crate::membership::{learner, once_possible};
 use crate::support::cluster::{Cluster, connect_patiently, launch_at};
 use crate::support::{READY, Server, free_port};
+use rusd_kit::process::Signal;
 
 const FORKED: &str = "the history has forked";
 const FORCE: &str = "--force-new-cluster";
@@ -178,13 +179,13 @@ async fn grow_and_put_back(mut cluster: Cluster) {
     std::fs::rename(alone, cluster.data_dir_of(0)).unwrap();
 
     // It serves until it meets its cluster, and so has a write of its own.
-    second.signal("STOP");
+    second.signal(Signal::STOP);
     cluster.restart(0);
     cluster
         .server(0)
         .logged("the data directory is a copy; listening");
     insist(&cluster, &[0], "k", "alone").await;
-    second.signal("CONT");
+    second.signal(Signal::CONT);
     exits_with(cluster.server(0), "has run alone on an older copy");
 
     put_back(&current, &cluster.data_dir_of(0));

@@ -7,7 +7,6 @@ use crate::support::cluster::{Cluster, STABLE_LEADER};
 use crate::support::{READY, free_port};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 const WAY_OUT: &str = "add it again";
 /// What a member says when it is elected.
@@ -16,11 +15,7 @@ const LEADS: &str = r#""role":"Leader""#;
 /// A copy of a data directory, as it is now.
 pub fn copy(data_dir: &Path) -> PathBuf {
     let copy = data_dir.with_extension("older");
-    let status = Command::new("cp")
-        .arg("-a")
-        .args([data_dir, &copy])
-        .status();
-    assert!(status.unwrap().success());
+    rusd_kit::files::copy(data_dir, &copy).unwrap();
     copy
 }
 

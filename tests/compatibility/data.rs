@@ -86,9 +86,7 @@ async fn check_access(server: &Server) {
 
 fn extracted(archive: &Path) -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
-    let mut tar = Command::new("tar");
-    tar.arg("-xzf").arg(archive).arg("-C").arg(directory.path());
-    assert!(tar.status().unwrap().success());
+    rusd_kit::files::extract(archive, directory.path()).unwrap();
     directory
 }
 
@@ -425,7 +423,7 @@ async fn a_forked_backup_archive_is_restored_whole() {
 
 /// Verification replays from the oldest base snapshot, so it also checks that old entries still have the same results.
 async fn restore_archive(release: &str, flags: &[&str]) -> tempfile::TempDir {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = extracted(&PathBuf::from_iter([RELEASES, release, "backup.tar.gz"]));
     let run = |program: &str, args: &[&str]| {
         let status = Command::new(program)
             .args(args)
@@ -433,10 +431,6 @@ async fn restore_archive(release: &str, flags: &[&str]) -> tempfile::TempDir {
             .status();
         assert!(status.unwrap().success(), "{program} {args:?}");
     };
-    run(
-        "tar",
-        &["-xzf", &format!("{RELEASES}/{release}/backup.tar.gz")],
-    );
     let url = format!("file://{}/archive", directory.path().display());
     let tool = Path::new(crate::support::binary()).with_file_name("rusdutl");
     let (tool, key) = (tool.to_str().unwrap(), "--backup-identity=key.txt");

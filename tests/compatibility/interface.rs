@@ -85,12 +85,10 @@ fn metrics_exist() {
         scrape.contains(&format!("# TYPE {name} "))
     });
     // These are exported only after their first event.
+    let program = std::fs::read(support::binary()).unwrap();
+    let program = String::from_utf8_lossy(&program);
     check("event-metric", "rusd_no_such_metric", |name| {
-        let mut grep = Command::new("grep");
-        grep.args(["-qF", name, support::binary()])
-            .status()
-            .unwrap()
-            .success()
+        program.contains(name)
     });
 }
 

@@ -4,6 +4,7 @@
 use crate::support;
 
 use etcd_client::{EventType, GetOptions, LeaseGrantOptions, PutOptions};
+use rusd_kit::process::Signal;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::ExitStatusExt;
@@ -371,7 +372,7 @@ async fn l_04_l_06_l_09_time_counts_for_leases_while_the_process_is_stopped() {
     keeper.keep_alive().await.unwrap();
     assert_eq!(renewed.message().await.unwrap().unwrap().ttl(), 2);
 
-    stopped.signal("STOP");
+    stopped.signal(Signal::STOP);
     // It will be the first thing that the process finds.
     keeper.keep_alive().await.unwrap();
     // The same time passes on another member.
@@ -518,10 +519,12 @@ async fn g_12_slow_applies_and_reads_show_their_request() {
     }
 }
 
+/// `Server::signal` cannot send the real-time signals, whose numbers only the C library knows.
 fn send(signal: i32, server: &Server) {
-    let [number, pid] = [format!("-{signal}"), server.pid().to_string()];
-    let status = Command::new("kill").args([number, pid]).status();
-    assert!(status.unwrap().success(), "{signal}");
+    let pid = i32::try_from(server.pid()).unwrap();
+    // SAFETY: the call takes two integers, and accesses no memory of this process.
+    let result = unsafe { libc::kill(pid, signal) };
+    assert_eq!(result, 0, "{signal}");
 }
 
 #[tokio::test]

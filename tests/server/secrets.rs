@@ -1,6 +1,7 @@
 //! Secrets stay out of `ps`, `/debug/vars`, the log and error messages.
 
 use crate::support::{Options, Server, binary};
+use rusd_kit::process::Signal;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::process::Command;
@@ -20,10 +21,7 @@ fn assert_hidden(server: &mut Server, expected: &str) {
         vars.contains(r#""--compare-user=***","-compare-password","***""#),
         "{vars}"
     );
-    let ps = Command::new("ps")
-        .args(["-ww", "-o", "args=", "-p", &server.pid().to_string()])
-        .output();
-    let ps = String::from_utf8(ps.unwrap().stdout).unwrap();
+    let ps = rusd_kit::process::command_line(server.pid()).unwrap();
     assert!(ps.contains(expected), "{ps}");
     for text in [vars, ps, server.log_so_far().join("\n")] {
         assert!(!text.contains("private-"), "{text}");
@@ -57,7 +55,7 @@ async fn p_14_a_member_uses_its_secrets_but_does_not_show_them() {
     );
 
     // A reload reads the arguments again. Overwritten ones would count as changed settings.
-    member.signal("HUP");
+    member.signal(Signal::HUP);
     let line = member.wait_for_log("reloaded the configuration");
     assert!(line.contains(r#""differences":0"#), "{:?}", member.log);
 }

@@ -2,6 +2,8 @@
 
 use crate::support::{self, Options, PATIENCE, Server};
 use etcd_client::GetOptions;
+use rusd_kit::files;
+use rusd_kit::process::Signal;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -169,16 +171,21 @@ async fn without_syncs_no_end_is_promised() {
     assert_eq!(member.keys().await, 5);
 }
 
-/// `tar` reads the log first, and the witnesses after further writes.
+/// An archiver such as `tar` reads the log first, and the witnesses after further writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_archive_of_a_busy_member_starts_in_its_place() {
     let member = Member::new("--storage-engine=store");
     let mut server = member.start();
     member.fill(&server, "early").await;
-    member.shell("tar -cf copy.tar --exclude=SYNCED 'the data'");
+    let archive = member.base.path().join("archive");
+    files::copy(&member.data, &archive).unwrap();
     member.fill(&server, "late").await;
     server.kill();
-    member.shell("tar -rf copy.tar the*/member/wal/SYNCED the*/member/snap/db/SYNCED; rm -r the*; tar -xf copy.tar");
+    for name in WITNESSES {
+        files::copy(&member.data.join(name), &archive.join(name)).unwrap();
+    }
+    fs::remove_dir_all(&member.data).unwrap();
+    files::copy(&archive, &member.data).unwrap();
     assert_eq!(member.keys().await, 10);
 }
 
@@ -188,12 +195,14 @@ async fn a_member_whose_files_are_overwritten_exits_and_does_not_restart() {
         let member = Member::new(&format!("--storage-engine={engine}"));
         let mut server = member.start();
         member.fill(&server, "early").await;
-        member.shell("cp -a 'the data' copy; find 'the data' -exec touch {} +");
+        let copy = member.base.path().join("copy");
+        files::copy(&member.data, &copy).unwrap();
+        files::touch(&member.data).unwrap();
         member.fill(&server, "late").await;
         // The copy is whole before the member looks.
-        server.signal("STOP");
-        member.shell("cp -a copy/. 'the data'");
-        server.signal("CONT");
+        server.signal(Signal::STOP);
+        files::copy(&copy, &member.data).unwrap();
+        server.signal(Signal::CONT);
         let log = server.rest_of_log().join("\n");
         assert_eq!(server.wait().code(), Some(1), "{log}");
         assert!(log.contains("SYNCED was overwritten"), "{log}");
@@ -201,7 +210,7 @@ async fn a_member_whose_files_are_overwritten_exits_and_does_not_restart() {
         assert!(refusal.contains(REFUSAL), "{refusal}");
 
         // An operator may do the same to a stopped member.
-        member.shell("cp -a copy/. 'the data'");
+        files::copy(&copy, &member.data).unwrap();
         assert_eq!(member.keys().await, 10);
     }
 }

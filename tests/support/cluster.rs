@@ -3,6 +3,7 @@
 use super::relay::Relay;
 use super::{PATIENCE, READY, Server};
 use etcd_client::{Client, ConnectOptions};
+use rusd_kit::process::Signal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -234,12 +235,12 @@ impl Cluster {
 
     /// The process stands still, and its connections stay open.
     pub fn pause(&mut self, member: usize) {
-        self.server(member).signal("STOP");
+        self.server(member).signal(Signal::STOP);
     }
 
     /// It goes on.
     pub fn resume(&mut self, member: usize) {
-        self.server(member).signal("CONT");
+        self.server(member).signal(Signal::CONT);
     }
 
     /// Where a member listens for others.

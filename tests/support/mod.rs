@@ -15,6 +15,7 @@ pub mod relay;
 
 pub use ports::free_port;
 
+use rusd_kit::process::Signal;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -242,18 +243,14 @@ impl Server {
 
     /// SIGTERM.
     pub fn terminate(&self) {
-        self.signal("TERM");
+        self.signal(Signal::TERM);
     }
 
     /// Sends a signal. For STOP, it also waits until the process has stopped.
-    pub fn signal(&self, name: &str) {
-        let status = Command::new("kill")
-            .args([format!("-{name}"), self.child.id().to_string()])
-            .status()
-            .unwrap();
-        assert!(status.success());
+    pub fn signal(&self, signal: Signal) {
+        rusd_kit::process::signal(self.pid(), signal);
         let deadline = Instant::now() + PATIENCE;
-        while name == "STOP" && self.has_running_thread() {
+        while signal == Signal::STOP && self.has_running_thread() {
             assert!(Instant::now() < deadline, "the server does not stop");
             std::thread::sleep(POLL_INTERVAL);
         }

@@ -178,12 +178,10 @@ fn ps_shows_no_password() {
         .unwrap();
     // It has dialed the original address, and now waits for a response.
     let _connection = listener.accept().unwrap();
-    let ps = Command::new("ps")
-        .args(["-ww", "-o", "args=", "-p", &child.id().to_string()])
-        .output();
+    let ps = rusd_kit::process::command_line(child.id());
     child.kill().unwrap();
     child.wait().unwrap();
-    let ps = String::from_utf8(ps.unwrap().stdout).unwrap();
+    let ps = ps.unwrap();
     let hidden =
         format!("--user ************ --password=******* --endpoints=http://*********@{address}");
     assert!(ps.contains(&hidden), "{ps}");

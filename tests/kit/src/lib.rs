@@ -2,7 +2,9 @@
 //!
 //! ```text
 //! args       the words and options of a script's command
+//! files      extracts, copies and touches directories
 //! interface  the list of the names that the last release has documented
+//! process    sends signals, and reads command lines
 //! test_size  the short or the long form of a slow test
 //! run_dir!   every script of a folder as a test of its own; a script that is not listed fails
 //! ```
@@ -10,13 +12,15 @@
 #![allow(clippy::panic)]
 
 mod args;
+pub mod files;
 pub mod interface;
+pub mod process;
 mod scripts;
 
 pub use args::{Args, latin};
 pub use scripts::{assert_all_listed, run};
 
-/// The size of a slow test: `long` if `RUSD_TEST_LONG` is set, as in `scripts/ci-full.sh`, and otherwise `short`.
+/// The size of a slow test: `long` if `RUSD_TEST_LONG` is set, as in the release proof, and otherwise `short`.
 pub fn test_size<T>(short: T, long: T) -> T {
     match std::env::var_os("RUSD_TEST_LONG") {
         Some(_) => long,

@@ -6,7 +6,6 @@ use crate::DataDir;
 use rusd_messages::{ClusterId, MemberId};
 use rusd_raft::log::{Append, Bootstrap, Truncated};
 use rusd_raft::{Identity, LogConfig};
-use std::process::Command;
 
 const SEGMENT: &str = "0000000000000001.raftlog";
 
@@ -191,14 +190,7 @@ fn the_witness_of_the_first_format_is_read() {
     );
     let archive =
         format!("{root}/tests/compatibility/releases/witness-1/data-store-stopped.tar.gz");
-    let mut tar = Command::new("tar");
-    assert!(
-        tar.args(["-xzf", &archive, "-C"])
-            .arg(base.path())
-            .status()
-            .unwrap()
-            .success()
-    );
+    rusd_kit::files::extract(archive.as_ref(), base.path()).unwrap();
     let dir = base.path().join("data/member/wal");
     let log = Log::open_read_only(&dir).unwrap();
     let witness = Witness::decode(&fs::read(dir.join(NAME)).unwrap()).unwrap();

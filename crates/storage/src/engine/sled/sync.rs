@@ -133,7 +133,8 @@ mod tests {
         let path = dir.path().join("log");
         let log = File::create(&path).unwrap();
         log.try_lock().unwrap();
-        let mut child = std::process::Command::new("cat")
+        let mut child = std::process::Command::new("sh")
+            .args(["-c", "read line"])
             .stdin(std::process::Stdio::piped())
             .stdout(log.try_clone().unwrap())
             .spawn()
