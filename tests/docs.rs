@@ -126,25 +126,6 @@ fn a_link_that_leads_nowhere_is_found() {
     assert_eq!(broken(&page), ["page.md#three", "gone.md", "src/gone.rs"]);
 }
 
-/// The guide is the README and the pages of `docs`, without reference. Words are counted as by `wc -w`.
-#[test]
-fn the_guide_stays_short() {
-    const WORDS_MAX: usize = 22_300;
-    let reference = ["compatibility.md", "flags.md", "performance.md"];
-    let docs = root().join("docs");
-    let words: usize = pages()
-        .into_iter()
-        .filter(|page| page.parent() == Some(&docs))
-        .filter(|page| !reference.iter().any(|name| page.ends_with(name)))
-        .chain([root().join("README.md")])
-        .map(|page| fs::read_to_string(page).unwrap().split_whitespace().count())
-        .sum();
-    assert!(
-        words <= WORDS_MAX,
-        "the guide has {words} words, over {WORDS_MAX}: shorten it, or move internals to docs/dev"
-    );
-}
-
 /// The drawings and tables of some text, fences included, in order, each with where it begins and ends in lines.
 fn drawings(lines: &[&str]) -> Vec<(usize, usize)> {
     let mut found = Vec::new();

@@ -1,6 +1,6 @@
 //! What may be named in one place only, so that it can be replaced there.
 
-use crate::tree::{Source, Violation, names};
+use crate::tree::{Source, Violation};
 
 /// A name that belongs to some files.
 struct Border {
@@ -171,13 +171,16 @@ fn makes_an_actor(path: &str) -> bool {
 pub fn crossings(source: &Source) -> Vec<Violation> {
     let mut found = Vec::new();
     let starts = |list: &[&str]| list.iter().any(|start| source.path.starts_with(start));
-    for name in names(source.product()) {
-        for border in BORDERS {
-            let is_outside = starts(border.outside) && !starts(border.home);
-            let is_actor = border.name.starts_with("actix::") && makes_an_actor(&source.path);
+    let applies = |border: &&Border| {
+        let is_actor = border.name.starts_with("actix::") && makes_an_actor(&source.path);
+        starts(border.outside) && !starts(border.home) && !is_actor
+    };
+    for border in BORDERS.iter().filter(applies) {
+        let is_unmistakable = UNMISTAKABLE.contains(&border.name);
+        for name in source.product_names() {
             // A word alone may be a variable or a module of ours, unless nothing of ours has that name.
-            let is_name = name.segments.len() > 1 || UNMISTAKABLE.contains(&border.name);
-            if is_outside && !is_actor && is_name && name.reaches(border.name) {
+            let is_name = name.segments.len() > 1 || is_unmistakable;
+            if is_name && name.reaches(border.name) {
                 found.push(source.at(name.line, format!("{name}: {}", border.why)));
             }
         }
@@ -187,15 +190,17 @@ pub fn crossings(source: &Source) -> Vec<Violation> {
 
 #[test]
 fn borders_are_kept() {
-    let found: Vec<Violation> = crate::sources()
-        .iter()
-        .filter(|source| !source.is_test())
-        .flat_map(crossings)
-        .collect();
-    crate::assert_only(
-        &found,
-        EXCEPTIONS.iter().map(|(path, what, _)| (*path, *what)),
-    );
+    crate::with_sources(|sources| {
+        let found: Vec<Violation> = sources
+            .iter()
+            .filter(|source| !source.is_test())
+            .flat_map(crossings)
+            .collect();
+        crate::assert_only(
+            &found,
+            EXCEPTIONS.iter().map(|(path, what, _)| (*path, *what)),
+        );
+    });
 }
 
 #[test]

@@ -94,7 +94,6 @@ const TIMERS: &[(&str, usize, &str)] = &[
 #[rustfmt::skip]
 const IGNORED: &[(&str, &str, &str)] = &[
     ("tests/cluster/backup.rs", "is not run", "it needs a build of the last release: `.ci/run upgrade`"),
-    ("tests/cluster/peer_keys.rs", "is not run", "it needs a build of the last release: `.ci/run upgrade`"),
     ("tests/cluster/removal.rs", "is not run", "it needs a build of the last release: `.ci/run upgrade`"),
     ("tests/cluster/upgrade.rs", "is not run", "it needs a build of the last release: `.ci/run upgrade`"),
 ];
@@ -150,8 +149,9 @@ pub fn sleeps(source: &Source) -> Vec<Violation> {
     if !WITHOUT_SLEEP.iter().any(|it| source.path.starts_with(it)) {
         return Vec::new();
     }
-    names(source.tokens.clone())
-        .into_iter()
+    source
+        .names()
+        .iter()
         .filter(|name| name.contains("thread::sleep") || name.contains("thread::park_timeout"))
         .map(|name| source.at(name.line, format!("{name} waits by sleeping")))
         .collect()
@@ -167,9 +167,13 @@ pub fn timers(source: &Source) -> Vec<Violation> {
         "time::interval_at",
         "Retries::start",
     ];
-    names(source.product())
-        .into_iter()
-        .filter(|name| source.is_server() && NAMES.iter().any(|it| name.contains(it)))
+    if !source.is_server() {
+        return Vec::new();
+    }
+    source
+        .product_names()
+        .iter()
+        .filter(|name| NAMES.iter().any(|it| name.contains(it)))
         .map(|name| source.at(name.line, format!("{name} is a timer outside the actors")))
         .collect()
 }
@@ -193,8 +197,9 @@ pub fn panics(source: &Source) -> Vec<Violation> {
 
 /// Each place with unsafe code.
 pub fn unsafe_code(source: &Source) -> Vec<Violation> {
-    names(source.tokens.clone())
-        .into_iter()
+    source
+        .names()
+        .iter()
         .filter(|name| name.segments == ["unsafe"] || name.segments == ["no_mangle"])
         .map(|name| source.at(name.line, "unsafe code"))
         .collect()
@@ -231,71 +236,80 @@ fn is_product(source: &&Source) -> bool {
 
 #[test]
 fn nothing_is_unfinished() {
-    let found: Vec<Violation> = crate::sources().iter().flat_map(unfinished).collect();
-    crate::assert_only(&found, IGNORED.iter().map(|(path, what, _)| (*path, *what)));
+    crate::with_sources(|sources| {
+        let found: Vec<Violation> = sources.iter().flat_map(unfinished).collect();
+        crate::assert_only(&found, IGNORED.iter().map(|(path, what, _)| (*path, *what)));
+    });
 }
 
 #[test]
 fn nothing_waits_by_sleeping() {
-    let found: Vec<Violation> = crate::sources().iter().flat_map(sleeps).collect();
-    crate::assert_only(&found, []);
+    crate::with_sources(|sources| {
+        let found: Vec<Violation> = sources.iter().flat_map(sleeps).collect();
+        crate::assert_only(&found, []);
+    });
 }
 
 #[test]
 fn no_timer_in_the_server_decides_on_the_cluster() {
-    let sources = crate::sources();
-    let found: Vec<Violation> = sources.iter().filter(is_product).flat_map(timers).collect();
-    crate::assert_only(&found, TIMERS.iter().map(|(path, ..)| (*path, "timer")));
-    let counted = TIMERS.iter().map(|&(path, listed, _)| {
-        (
-            path,
-            listed,
-            found.iter().filter(|it| it.path == path).count(),
-        )
+    crate::with_sources(|sources| {
+        let found: Vec<Violation> = sources.iter().filter(is_product).flat_map(timers).collect();
+        crate::assert_only(&found, TIMERS.iter().map(|(path, ..)| (*path, "timer")));
+        let counted = TIMERS.iter().map(|&(path, listed, _)| {
+            (
+                path,
+                listed,
+                found.iter().filter(|it| it.path == path).count(),
+            )
+        });
+        let wrong: Vec<_> = counted
+            .filter(|(_, listed, count)| listed != count)
+            .collect();
+        assert!(
+            wrong.is_empty(),
+            "file, timers listed, timers found: {wrong:?}"
+        );
     });
-    let wrong: Vec<_> = counted
-        .filter(|(_, listed, count)| listed != count)
-        .collect();
-    assert!(
-        wrong.is_empty(),
-        "file, timers listed, timers found: {wrong:?}"
-    );
 }
 
 #[test]
 fn panics_are_argued() {
-    let sources = crate::sources();
-    let found: Vec<Violation> = sources.iter().filter(is_product).flat_map(panics).collect();
-    crate::assert_only(&found, PANICS.iter().map(|(path, what, _)| (*path, *what)));
+    crate::with_sources(|sources| {
+        let found: Vec<Violation> = sources.iter().filter(is_product).flat_map(panics).collect();
+        crate::assert_only(&found, PANICS.iter().map(|(path, what, _)| (*path, *what)));
+    });
 }
 
 #[test]
 fn unsafe_code_is_argued() {
-    let sources = crate::sources();
-    let found: Vec<Violation> = sources
-        .iter()
-        .filter(is_product)
-        .flat_map(unsafe_code)
-        .collect();
-    crate::assert_only(&found, UNSAFE.iter().map(|(path, what, _)| (*path, *what)));
+    crate::with_sources(|sources| {
+        let found: Vec<Violation> = sources
+            .iter()
+            .filter(is_product)
+            .flat_map(unsafe_code)
+            .collect();
+        crate::assert_only(&found, UNSAFE.iter().map(|(path, what, _)| (*path, *what)));
+    });
 }
 
 #[test]
 fn crates_without_unsafe_code_forbid_it() {
-    let found: Vec<Violation> = crate::sources()
-        .iter()
-        .filter(|source| !source.path.starts_with("fuzz/"))
-        .flat_map(allows_unsafe)
-        .collect();
-    crate::assert_only(&found, []);
-    for first in WITH_UNSAFE {
-        let folder = first.trim_end_matches("lib.rs");
-        let needs_it = UNSAFE.iter().any(|(path, ..)| path.starts_with(folder));
-        assert!(
-            needs_it,
-            "{first} is listed as one with unsafe code, but has none"
-        );
-    }
+    crate::with_sources(|sources| {
+        let found: Vec<Violation> = sources
+            .iter()
+            .filter(|source| !source.path.starts_with("fuzz/"))
+            .flat_map(allows_unsafe)
+            .collect();
+        crate::assert_only(&found, []);
+        for first in WITH_UNSAFE {
+            let folder = first.trim_end_matches("lib.rs");
+            let needs_it = UNSAFE.iter().any(|(path, ..)| path.starts_with(folder));
+            assert!(
+                needs_it,
+                "{first} is listed as one with unsafe code, but has none"
+            );
+        }
+    });
 }
 
 #[test]

@@ -36,8 +36,7 @@ fn words(tokens: TokenStream) -> String {
 }
 
 fn count(source: &Source) -> usize {
-    let product = source.product();
-    let (names, text) = (crate::tree::names(product.clone()), words(product));
+    let (names, text) = (source.product_names(), words(source.product()));
     let is_mentioned = |call: &&&str| call.split("::").all(|it| text.contains(it));
     let uses = |call: &&str| {
         let named = names.iter().filter(|name| name.contains(call));
@@ -75,42 +74,46 @@ fn rows() -> Vec<[String; 5]> {
 
 #[test]
 fn files_are_destroyed_only_in_the_listed_places() {
-    let mut counts = BTreeMap::<String, (usize, usize)>::new();
-    for source in crate::sources().iter().filter(|it| is_product(it)) {
-        counts.entry(source.path.clone()).or_default().0 = count(source);
-    }
-    for [.., places] in rows() {
-        for (path, number) in places.split(", ").filter_map(|it| it.split_once("` (")) {
-            let number: usize = number.trim_end_matches(')').parse().unwrap();
-            counts.entry(path.replace('`', "")).or_default().1 += number;
+    crate::with_sources(|sources| {
+        let mut counts = BTreeMap::<String, (usize, usize)>::new();
+        for source in sources.iter().filter(|it| is_product(it)) {
+            counts.entry(source.path.clone()).or_default().0 = count(source);
         }
-    }
-    counts.retain(|_, (found, listed)| found != listed);
-    let wrong = counts.iter().map(|(path, (found, listed))| {
-        format!("{path} has {found} calls that can destroy a file, and {PAGE} lists {listed}")
+        for [.., places] in rows() {
+            for (path, number) in places.split(", ").filter_map(|it| it.split_once("` (")) {
+                let number: usize = number.trim_end_matches(')').parse().unwrap();
+                counts.entry(path.replace('`', "")).or_default().1 += number;
+            }
+        }
+        counts.retain(|_, (found, listed)| found != listed);
+        let wrong = counts.iter().map(|(path, (found, listed))| {
+            format!("{path} has {found} calls that can destroy a file, and {PAGE} lists {listed}")
+        });
+        assert!(counts.is_empty(), "\n{}", Vec::from_iter(wrong).join("\n"));
     });
-    assert!(counts.is_empty(), "\n{}", Vec::from_iter(wrong).join("\n"));
 }
 
 /// A test is the name of a Rust function, or a path. `tests/docs.rs` checks the paths.
 #[test]
 fn each_action_has_evidence_and_a_test_that_exists() {
-    let functions = crate::sources()
-        .into_iter()
-        .flat_map(|it| crate::tree::functions(it.tokens));
-    let functions: BTreeSet<String> = functions.map(|it| it.name).collect();
-    for row in rows() {
-        assert!(
-            row.iter().all(|it| !it.is_empty()) && row[3].contains('`'),
-            "{row:?}"
-        );
-        for test in row[3].split('`').skip(1).step_by(2) {
+    crate::with_sources(|sources| {
+        let functions: BTreeSet<String> = sources
+            .iter()
+            .flat_map(|it| crate::tree::functions(it.tokens.clone()))
+            .collect();
+        for row in rows() {
             assert!(
-                test.contains('/') || functions.contains(test),
-                "{PAGE}: there is no test {test}"
+                row.iter().all(|it| !it.is_empty()) && row[3].contains('`'),
+                "{row:?}"
             );
+            for test in row[3].split('`').skip(1).step_by(2) {
+                assert!(
+                    test.contains('/') || functions.contains(test),
+                    "{PAGE}: there is no test {test}"
+                );
+            }
         }
-    }
+    });
 }
 
 #[test]

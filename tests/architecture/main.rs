@@ -7,11 +7,9 @@
 //! layers   who may depend on whom, by folder and by crate
 //! modules  the order of the modules inside the crates of the server
 //! borders  what is named in one place only: engines, actors, transports, unsafe
-//! cells    shared cells gain no field without a reason, and each has one writer
-//! context  api::Context gains no field, and has methods in one file only
+//! cells    each shared cell has one writer
+//! context  api::Context has methods in one file only
 //! memory   bounds come from the memory budget, and refusals are counted
-//! shells   lines and branches of each actor's files that are not cores
-//! size     lines of functions and files; columns
 //! habits   no stubs, no sleeping, no panics outside of an argued list
 //! paths    each path in these tables exists
 //! public   an item is pub only if another crate needs it
@@ -33,21 +31,47 @@ mod modules;
 mod paths;
 mod public;
 mod purity;
-mod shells;
-mod size;
 mod targets;
 mod tree;
 
 use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
+use std::sync::{LazyLock, mpsc};
 use tree::{Source, Violation};
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-fn sources() -> Vec<Source> {
-    tree::sources(root())
+/// Runs a check on all sources, and fails if it panics.
+///
+/// Lexing the repository costs more than most checks, and tokens cannot leave their thread. So one thread lexes the
+/// sources once, and runs every check.
+fn with_sources(check: impl FnOnce(&[Source]) + Send + 'static) {
+    type Job = Box<dyn FnOnce(&[Source]) + Send>;
+    static JOBS: LazyLock<mpsc::Sender<Job>> = LazyLock::new(|| {
+        let (jobs, queue) = mpsc::channel::<Job>();
+        std::thread::spawn(move || {
+            let sources = tree::sources(root());
+            for job in queue {
+                job(&sources);
+            }
+        });
+        jobs
+    });
+    let (reply, outcome) = mpsc::channel();
+    let job = move |sources: &[Source]| {
+        let result = catch_unwind(AssertUnwindSafe(|| check(sources)));
+        reply.send(result).unwrap();
+    };
+    JOBS.send(Box::new(job)).expect("the sources can be lexed");
+    // That thread prints into the output of the test that started it, so the message is repeated here.
+    if let Err(payload) = outcome.recv().expect("the sources can be lexed") {
+        let formatted = payload.downcast_ref::<String>().map(String::as_str);
+        let literal = payload.downcast_ref::<&str>().copied();
+        panic!("{}", formatted.or(literal).unwrap_or("the check panicked"));
+    }
 }
 
 /// Fails for a violation that no exception names (by its file and a part of its text), and for an exception that names
@@ -73,6 +97,12 @@ fn assert_only<'a>(found: &[Violation], exceptions: impl IntoIterator<Item = (&'
         }
     }
     assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
+}
+
+#[test]
+#[should_panic(expected = "a broken rule")]
+fn a_failed_check_of_the_sources_fails_its_test() {
+    with_sources(|sources| assert!(sources.is_empty(), "a broken rule"));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Bounds come from the `MemoryBudget` that a part is given, and `too many requests` from `Overload`.
 
+use crate::assert_only;
 use crate::tree::{Source, Violation};
-use crate::{assert_only, sources};
 
 /// The owners of the limit, and the programs that are no member.
 const OWNERS: &[&str] = &[
@@ -39,31 +39,40 @@ fn uses(source: &Source, phrases: &[&str]) -> Vec<Violation> {
         .collect()
 }
 
-fn all(phrases: &[&str]) -> Vec<Violation> {
-    sources().iter().flat_map(|it| uses(it, phrases)).collect()
+fn all(sources: &[Source], phrases: &[&str]) -> Vec<Violation> {
+    sources.iter().flat_map(|it| uses(it, phrases)).collect()
 }
 
 #[test]
 fn only_the_budget_derives_bounds_from_the_memory_limit() {
-    assert_only(&all(SCALING), []);
+    crate::with_sources(|sources| {
+        assert_only(&all(sources, SCALING), []);
+    });
 }
 
 #[test]
 fn only_the_programs_choose_the_budget() {
-    let programs = ["src/server/mod.rs", "src/server/proxy/mod.rs"];
-    assert_only(&all(CHOOSING), programs.map(|it| (it, "limit_memory")));
+    crate::with_sources(|sources| {
+        let programs = ["src/server/mod.rs", "src/server/proxy/mod.rs"];
+        assert_only(
+            &all(sources, CHOOSING),
+            programs.map(|it| (it, "limit_memory")),
+        );
+    });
 }
 
 #[test]
 fn a_new_refusal_is_counted() {
-    // The first only recognizes one. The pool has counted that of the second.
-    let known = [
-        "actors/lease/src/actor.rs",
-        "server/net/src/listen/memory/receiving.rs",
-    ];
-    let mut found = all(REFUSING);
-    found.retain(|it| !known.contains(&&*it.path));
-    assert_only(&found, []);
+    crate::with_sources(|sources| {
+        // The first only recognizes one. The pool has counted that of the second.
+        let known = [
+            "actors/lease/src/actor.rs",
+            "server/net/src/listen/memory/receiving.rs",
+        ];
+        let mut found = all(sources, REFUSING);
+        found.retain(|it| !known.contains(&&*it.path));
+        assert_only(&found, []);
+    });
 }
 
 #[test]

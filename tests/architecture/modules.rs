@@ -1,6 +1,6 @@
 //! Some crates have several large modules. These have an order, and each uses only those before it.
 
-use crate::tree::{Source, Violation, names};
+use crate::tree::{Source, Violation};
 
 #[rustfmt::skip]
 const ORDERS: &[(&str, &[&str])] = &[
@@ -19,8 +19,9 @@ fn upward_uses(source: &Source) -> Vec<Violation> {
     let Some((module, later)) = place.filter(|_| !source.is_test()) else {
         return Vec::new();
     };
-    names(source.product())
-        .into_iter()
+    source
+        .product_names()
+        .iter()
         .filter(|name| match &name.segments[..] {
             [root, used, ..] => root == "crate" && later.contains(&used.as_str()),
             _ => false,
@@ -31,8 +32,10 @@ fn upward_uses(source: &Source) -> Vec<Violation> {
 
 #[test]
 fn modules_use_only_those_below_them() {
-    let found: Vec<Violation> = crate::sources().iter().flat_map(upward_uses).collect();
-    crate::assert_only(&found, []);
+    crate::with_sources(|sources| {
+        let found: Vec<Violation> = sources.iter().flat_map(upward_uses).collect();
+        crate::assert_only(&found, []);
+    });
 }
 
 #[test]

@@ -39,11 +39,12 @@ fn missing(source: &Source) -> Vec<Violation> {
 
 #[test]
 fn the_tables_name_only_paths_that_exist() {
-    let sources = crate::sources();
-    let own = sources
-        .iter()
-        .filter(|it| it.path.starts_with("tests/architecture/"));
-    crate::assert_only(&Vec::from_iter(own.flat_map(missing)), []);
+    crate::with_sources(|sources| {
+        let own = sources
+            .iter()
+            .filter(|it| it.path.starts_with("tests/architecture/"));
+        crate::assert_only(&Vec::from_iter(own.flat_map(missing)), []);
+    });
 }
 
 #[test]

@@ -175,14 +175,17 @@ fn needlessly_public(sources: &[Source]) -> Vec<Violation> {
     for (library, source, item) in &all {
         let name = item.name.as_str();
         let is_documented = DOCUMENTED.iter().any(|it| source.path.starts_with(it));
-        let is_named = used
-            .iter()
-            .any(|(user, words)| *user != Some(*library) && words.contains(name));
-        let is_exposed = item.is_type
-            && all
-                .iter()
-                .any(|it| it.0 == *library && it.2.exposes.contains(name));
-        if !is_documented && !is_named && !is_exposed {
+        let is_named = || {
+            used.iter()
+                .any(|(user, words)| *user != Some(*library) && words.contains(name))
+        };
+        let is_exposed = || {
+            item.is_type
+                && all
+                    .iter()
+                    .any(|it| it.0 == *library && it.2.exposes.contains(name))
+        };
+        if !is_documented && !is_named() && !is_exposed() {
             let what = format!("no other crate needs {name}: make it pub(crate)");
             found.push(source.at(item.line, what));
         }
@@ -192,8 +195,10 @@ fn needlessly_public(sources: &[Source]) -> Vec<Violation> {
 
 #[test]
 fn items_are_public_only_for_other_crates() {
-    let found = needlessly_public(&crate::sources());
-    crate::assert_only(&found, EXCEPTIONS.iter().map(|it| (it.0, it.1)));
+    crate::with_sources(|sources| {
+        let found = needlessly_public(sources);
+        crate::assert_only(&found, EXCEPTIONS.iter().map(|it| (it.0, it.1)));
+    });
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! Every file of the rooms below is a core or a shell: a new file must choose its side here, and a path that is gone
 //! fails.
 
-use crate::tree::{Name, Source, Violation, names};
+use crate::tree::{Name, Source, Violation};
 
 /// A file, or a folder with everything below it.
 const CORES: &[&str] = &[
@@ -285,8 +285,8 @@ fn is_own_metric(name: &Name) -> bool {
 /// What a core may not name.
 pub fn impurities(source: &Source) -> Vec<Violation> {
     let mut found = Vec::new();
-    for name in names(source.product()) {
-        if is_own_metric(&name) {
+    for name in source.product_names() {
+        if is_own_metric(name) {
             found.push(source.at(name.line, format!("a core knows a metric: {name}")));
         }
         let by_crate = FORBIDDEN.iter().find(|(path, _)| name.reaches(path));
@@ -324,26 +324,25 @@ pub fn undecided(paths: &[&str], cores: &[&str], shells: &[&str]) -> Vec<String>
     found
 }
 
-pub fn is_shell(path: &str) -> bool {
-    is_in(path, SHELLS)
-}
-
 #[test]
 fn cores_are_pure() {
-    let found: Vec<Violation> = crate::sources()
-        .iter()
-        .filter(|source| is_in(&source.path, CORES) && !source.is_test())
-        .flat_map(impurities)
-        .collect();
-    let keys = EXCEPTIONS.iter().map(|(path, what, _)| (*path, *what));
-    crate::assert_only(&found, keys);
+    crate::with_sources(|sources| {
+        let found: Vec<Violation> = sources
+            .iter()
+            .filter(|source| is_in(&source.path, CORES) && !source.is_test())
+            .flat_map(impurities)
+            .collect();
+        let keys = EXCEPTIONS.iter().map(|(path, what, _)| (*path, *what));
+        crate::assert_only(&found, keys);
+    });
 }
 
 #[test]
 fn every_file_of_an_actor_is_a_core_or_a_shell() {
-    let sources = crate::sources();
-    let paths: Vec<&str> = sources.iter().map(|source| source.path.as_str()).collect();
-    assert_eq!(undecided(&paths, CORES, SHELLS), [""; 0]);
+    crate::with_sources(|sources| {
+        let paths: Vec<&str> = sources.iter().map(|source| source.path.as_str()).collect();
+        assert_eq!(undecided(&paths, CORES, SHELLS), [""; 0]);
+    });
 }
 
 #[test]

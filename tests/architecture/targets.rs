@@ -1,7 +1,7 @@
 //! A target without tests sets `test = false` or `doctest = false`, which saves a build. It must then gain none.
 
+use crate::assert_only;
 use crate::tree::{Source, Violation};
-use crate::{assert_only, sources};
 
 /// The line of each unit test, or of each example in a comment that rustdoc would compile.
 fn tests_in(source: &Source, setting: &str) -> Vec<usize> {
@@ -22,31 +22,33 @@ fn tests_in(source: &Source, setting: &str) -> Vec<usize> {
 
 #[test]
 fn a_target_that_runs_no_tests_has_none() {
-    let (sources, metadata) = (sources(), crate::layers::metadata());
-    let (mut found, mut checked): (Vec<Violation>, _) = (Vec::new(), 0);
-    let packages = metadata["packages"].as_array().unwrap();
-    for target in packages
-        .iter()
-        .flat_map(|it| it["targets"].as_array().unwrap())
-    {
-        let path = std::path::Path::new(target["src_path"].as_str().unwrap());
-        let path = path.strip_prefix(crate::root()).unwrap().to_str().unwrap();
-        let (files, settings) = match target["kind"][0].as_str() {
-            Some("lib") => (path.trim_end_matches("lib.rs"), &["test", "doctest"][..]),
-            Some("bin") => (path, &["test"][..]),
-            _ => continue,
-        };
-        for setting in settings.iter().filter(|it| target[**it] == false) {
-            checked += 1;
-            for source in sources.iter().filter(|it| it.path.starts_with(files)) {
-                let what = format!("this test never runs: remove `{setting} = false`");
-                let lines = tests_in(source, setting);
-                found.extend(lines.into_iter().map(|it| source.at(it, what.clone())));
+    crate::with_sources(|sources| {
+        let metadata = crate::layers::metadata();
+        let (mut found, mut checked): (Vec<Violation>, _) = (Vec::new(), 0);
+        let packages = metadata["packages"].as_array().unwrap();
+        for target in packages
+            .iter()
+            .flat_map(|it| it["targets"].as_array().unwrap())
+        {
+            let path = std::path::Path::new(target["src_path"].as_str().unwrap());
+            let path = path.strip_prefix(crate::root()).unwrap().to_str().unwrap();
+            let (files, settings) = match target["kind"][0].as_str() {
+                Some("lib") => (path.trim_end_matches("lib.rs"), &["test", "doctest"][..]),
+                Some("bin") => (path, &["test"][..]),
+                _ => continue,
+            };
+            for setting in settings.iter().filter(|it| target[**it] == false) {
+                checked += 1;
+                for source in sources.iter().filter(|it| it.path.starts_with(files)) {
+                    let what = format!("this test never runs: remove `{setting} = false`");
+                    let lines = tests_in(source, setting);
+                    found.extend(lines.into_iter().map(|it| source.at(it, what.clone())));
+                }
             }
         }
-    }
-    assert!(checked > 0);
-    assert_only(&found, []);
+        assert!(checked > 0);
+        assert_only(&found, []);
+    });
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The sources as tokens: comments and the insides of strings are no code.
 
 use proc_macro2::{Delimiter, Group, Spacing, TokenStream, TokenTree};
+use std::cell::OnceCell;
 use std::fmt;
 use std::path::Path;
 
@@ -26,6 +27,9 @@ pub struct Source {
     pub tokens: TokenStream,
     /// It is declared behind `#[cfg(test)]`.
     is_test_module: bool,
+    product: OnceCell<TokenStream>,
+    names: OnceCell<Vec<Name>>,
+    product_names: OnceCell<Vec<Name>>,
 }
 
 impl Source {
@@ -36,12 +40,27 @@ impl Source {
             text: text.to_owned(),
             tokens,
             is_test_module: false,
+            product: OnceCell::new(),
+            names: OnceCell::new(),
+            product_names: OnceCell::new(),
         }
     }
 
     /// The code that is built into the product: what is behind `#[cfg(test)]` is left out.
     pub fn product(&self) -> TokenStream {
-        without_tests(self.tokens.clone())
+        self.product
+            .get_or_init(|| without_tests(self.tokens.clone()))
+            .clone()
+    }
+
+    /// The names in the whole file.
+    pub fn names(&self) -> &[Name] {
+        self.names.get_or_init(|| names(self.tokens.clone()))
+    }
+
+    /// The names in [`product`](Self::product).
+    pub fn product_names(&self) -> &[Name] {
+        self.product_names.get_or_init(|| names(self.product()))
     }
 
     /// Whether the whole file is test code.
@@ -134,6 +153,12 @@ fn test_modules(source: &Source) -> Vec<String> {
 }
 
 fn is_cfg_test(attribute: &Group) -> bool {
+    // Printing is slow, and most groups are bodies or comments.
+    let is_cfg = attribute.delimiter() == Delimiter::Bracket
+        && matches!(attribute.stream().into_iter().next(), Some(TokenTree::Ident(it)) if it == "cfg");
+    if !is_cfg {
+        return false;
+    }
     let text: String = attribute.stream().to_string().split_whitespace().collect();
     text == "cfg(test)" || text == r#"cfg(any(test,feature="testing"))"#
 }
@@ -178,21 +203,28 @@ pub struct Name {
 impl Name {
     /// Whether this is `path`, something below it, or a glob that brings it in.
     pub fn reaches(&self, path: &str) -> bool {
-        let path: Vec<&str> = path.split("::").collect();
         let glob = self.segments.last().is_some_and(|last| last == "*");
         let segments = &self.segments[..self.segments.len() - usize::from(glob)];
-        let common = segments.len().min(path.len());
-        segments[..common].iter().eq(path[..common].iter())
-            && (segments.len() >= path.len() || glob)
+        starts_with_path(segments, path).unwrap_or(glob)
     }
 
     /// Whether these segments stand one after the other in it, as `Instant::now` does in `time::Instant::now`.
     pub fn contains(&self, path: &str) -> bool {
-        let path: Vec<&str> = path.split("::").collect();
-        self.segments
-            .windows(path.len())
-            .any(|window| window == path)
+        (0..self.segments.len())
+            .any(|at| starts_with_path(&self.segments[at..], path) == Some(true))
     }
+}
+
+/// Whether the segments start with those of `path`. None if they agree with it, but end before it does.
+fn starts_with_path(segments: &[String], mut path: &str) -> Option<bool> {
+    for segment in segments {
+        match path.strip_prefix(segment.as_str()) {
+            Some("") => return Some(true),
+            Some(rest) if rest.starts_with("::") => path = &rest[2..],
+            _ => return Some(false),
+        }
+    }
+    None
 }
 
 impl fmt::Display for Name {
@@ -354,15 +386,9 @@ pub fn calls(tokens: TokenStream) -> Vec<Call> {
     found
 }
 
-/// A function with a body, wherever it stands; also inside what a macro is given.
-pub struct Function {
-    pub name: String,
-    pub line: usize,
-    pub lines: usize,
-}
-
-pub fn functions(tokens: TokenStream) -> Vec<Function> {
-    fn visit(tokens: TokenStream, found: &mut Vec<Function>) {
+/// The names of the functions with a body, wherever they stand; also inside what a macro is given.
+pub fn functions(tokens: TokenStream) -> Vec<String> {
+    fn visit(tokens: TokenStream, found: &mut Vec<String>) {
         let tokens: Vec<_> = tokens.into_iter().collect();
         for (at, token) in tokens.iter().enumerate() {
             if let TokenTree::Group(group) = token {
@@ -376,18 +402,12 @@ pub fn functions(tokens: TokenStream) -> Vec<Function> {
             if keyword != "fn" {
                 continue;
             }
-            let body = tokens[at + 2..]
+            let has_body = tokens[at + 2..]
                 .iter()
                 .take_while(|token| !matches!(token, TokenTree::Punct(end) if end.as_char() == ';'))
-                .find_map(|token| match token {
-                    TokenTree::Group(group) if group.delimiter() == Delimiter::Brace => Some(group),
-                    _ => None,
-                });
-            if let Some(body) = body {
-                let line = keyword.span().start().line;
-                let lines = body.span_close().end().line - line + 1;
-                let name = name.to_string();
-                found.push(Function { name, line, lines });
+                .any(|token| matches!(token, TokenTree::Group(it) if it.delimiter() == Delimiter::Brace));
+            if has_body {
+                found.push(name.to_string());
             }
         }
     }
@@ -441,12 +461,19 @@ mod tests {
     }
 
     #[test]
+    fn only_whole_segments_match() {
+        let name = &names("a::time::Instant::now".parse().unwrap())[0];
+        assert!(name.reaches("a::time") && name.contains("Instant::now"));
+        assert!(!name.reaches("a::timer") && !name.reaches("a::tim") && !name.reaches("time"));
+        assert!(!name.contains("now::later") && !name.contains("time::now"));
+    }
+
+    #[test]
     fn tests_are_left_out_of_the_product() {
         let text =
             "fn a() {} #[cfg(test)] mod tests { fn b() {} } #[cfg(test)] use c::d; fn e() {}";
         let product = Source::new("src/x.rs", text).product();
-        let found: Vec<String> = functions(product).into_iter().map(|f| f.name).collect();
-        assert_eq!(found, ["a", "e"]);
+        assert_eq!(functions(product), ["a", "e"]);
     }
 
     #[test]
@@ -462,10 +489,8 @@ mod tests {
     }
 
     #[test]
-    fn functions_are_measured_inside_macros_too() {
+    fn functions_are_found_inside_macros_too() {
         let text = "proptest! {\n fn a() {\n 1;\n }\n }\ntrait T { fn b(); fn c() {} }";
-        let found = functions(text.parse().unwrap());
-        let found: Vec<(&str, usize)> = found.iter().map(|f| (f.name.as_str(), f.lines)).collect();
-        assert_eq!(found, [("a", 3), ("c", 1)]);
+        assert_eq!(functions(text.parse().unwrap()), ["a", "c"]);
     }
 }

@@ -1,9 +1,11 @@
 //! Compares the tables with the manifests.
 
 use super::{FOR_BUILDS_OF, FOR_TESTS, FOR_TESTS_OF, LAYERS, ROOMS, Room};
+use crate::tree::Source;
 use serde_json::Value;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::process::Command;
+use std::sync::LazyLock;
 
 /// A crate and one of its dependencies, as `cargo metadata` tells them.
 #[derive(Clone, Debug)]
@@ -29,6 +31,11 @@ fn dependencies(metadata: &Value) -> Vec<Dependency> {
 }
 
 pub fn metadata() -> Value {
+    static METADATA: LazyLock<Value> = LazyLock::new(read_metadata);
+    Value::clone(&METADATA)
+}
+
+fn read_metadata() -> Value {
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--format-version=1", "--no-deps", "--offline"])
         .current_dir(crate::root())
@@ -206,27 +213,31 @@ fn each_package_has_a_description() {
 
 #[test]
 fn every_dependency_is_named_in_a_source() {
-    let metadata = metadata();
-    let mut named = BTreeSet::new();
-    let folders = folders(&metadata);
-    for source in crate::sources() {
-        let of = folders
-            .iter()
-            .filter(|(_, folder)| {
-                folder.is_empty() || source.path.starts_with(&format!("{folder}/"))
-            })
-            .max_by_key(|(_, folder)| folder.len());
-        for name in crate::tree::names(source.tokens.clone()) {
+    crate::with_sources(|sources| {
+        let metadata = metadata();
+        let folders = folders(&metadata);
+        let mut packages: BTreeMap<&str, Vec<&Source>> = BTreeMap::new();
+        for source in sources {
+            let of = folders
+                .iter()
+                .filter(|(_, folder)| {
+                    folder.is_empty() || source.path.starts_with(&format!("{folder}/"))
+                })
+                .max_by_key(|(_, folder)| folder.len());
             // The seeded fuzz targets belong to the root crate's tests too.
-            named.insert((of.unwrap().0.clone(), name.segments[0].clone()));
+            packages
+                .entry(of.unwrap().0.as_str())
+                .or_default()
+                .push(source);
         }
-    }
-    let found = unnamed(&dependencies(&metadata), &|of, on| {
-        // The library of the package md-5 has another name.
-        let on = if on == "md_5" { "md5" } else { on };
-        named.contains(&(of.to_owned(), on.to_owned()))
+        let found = unnamed(&dependencies(&metadata), &|of, on| {
+            // The library of the package md-5 has another name.
+            let on = if on == "md_5" { "md5" } else { on };
+            let mut names = packages[of].iter().flat_map(|source| source.names());
+            names.any(|name| name.segments[0] == on)
+        });
+        assert!(found.is_empty(), "\n{}", found.join("\n"));
     });
-    assert!(found.is_empty(), "\n{}", found.join("\n"));
 }
 
 #[test]
