@@ -9,7 +9,7 @@ use rusd_settings::{LogFormat, LogLevel, LogOutput, Logging};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Output};
 
-const HOW: &str = "RUSD_TEST_END";
+const HOW: &str = "RUSD_TEST_CHILD";
 
 /// Not a test by itself: what the process that the others start does.
 #[test]

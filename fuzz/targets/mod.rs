@@ -33,7 +33,7 @@
 //! Common to all: no panic, and no work out of proportion.
 //!
 //! Two drivers run them. On stable, `cargo test --test library fuzz` starts from valid inputs and changes them; it
-//! prints its seed, and `RUSD_TEST_SEED=<seed>` repeats a run. `RUSD_TEST_CASES=<n>` asks for more cases. An input that
+//! prints its seed, and `RUSD_TEST_SEED=<seed>` repeats a run. `RUSD_TEST_SIZE=<n>` asks for more cases. An input that
 //! breaks a promise is written to a file that the failure names, for the other driver. With nightly and `cargo install
 //! cargo-fuzz`:
 //!

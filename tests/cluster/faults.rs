@@ -1,7 +1,7 @@
 //! Whatever can go wrong in members and between them, one thing after the other, while clients write, read and watch on
 //! all of them. In the end everything that they were told has to be explained by one store.
 //!
-//! `RUSD_TEST_FAULTS_SECONDS` says for how long, `RUSD_TEST_MEMBERS` on how many members, and `RUSD_TEST_SEED` repeats
+//! `RUSD_TEST_SIZE` says for how many seconds, `RUSD_TEST_MEMBERS` on how many members, and `RUSD_TEST_SEED` repeats
 //! a run's choices.
 
 use crate::behaviour::{first_write, hash, insist, read};
@@ -247,16 +247,11 @@ async fn agreed(cluster: &Cluster, watchers: Vec<Watcher>, compacted: i64) -> Ve
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kv_r06_kv_r14_w_12_w_20_faults_do_not_show() {
-    let number = |name: &str| {
-        std::env::var(name)
-            .ok()
-            .map(|number| number.parse().unwrap())
-    };
-    let seed = number("RUSD_TEST_SEED").unwrap_or_else(rand::random);
-    let time = Duration::from_secs(number("RUSD_TEST_FAULTS_SECONDS").unwrap_or(SECONDS));
+    let seed = rusd_kit::given_seed().unwrap_or_else(rand::random);
+    let time = Duration::from_secs(rusd_kit::given_size().unwrap_or(SECONDS));
     println!("seed {seed}, for {time:?}");
     let mut rng = StdRng::seed_from_u64(seed);
-    let size = number("RUSD_TEST_MEMBERS").unwrap_or(3) as usize;
+    let size: usize = std::env::var("RUSD_TEST_MEMBERS").map_or(3, |it| it.parse().unwrap());
     let mut cluster = Cluster::start_on(true, size, &SHORT_LOG);
     let tenant = Tenant::start(cluster.urls());
     let watchers: Vec<_> = cluster

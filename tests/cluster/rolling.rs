@@ -1,7 +1,7 @@
 //! A cluster grows, has every member replaced, and shrinks again, while clients write, read and watch. They find the
 //! members as they find those of any cluster, and notice nothing that a second attempt does not cure.
 //!
-//! `RUSD_TEST_ROLLS` says how many times, each with the checks that a cluster makes by default before it changes.
+//! `RUSD_TEST_SIZE` says how many times, each with the checks that a cluster makes by default before it changes.
 
 use crate::load::{Load, Urls};
 use crate::membership::{has_a_vote, once_possible};
@@ -158,9 +158,7 @@ async fn roll(fleet: &mut Fleet, load: &Load) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn c_02_c_03_c_06_w_12_w_20_all_members_are_replaced_under_load() {
-    let rolls: Option<usize> = std::env::var("RUSD_TEST_ROLLS")
-        .ok()
-        .map(|rolls| rolls.parse().unwrap());
+    let rolls: Option<usize> = rusd_kit::given_size();
     let quickly = ["--strict-reconfig-check=false"];
     let flags = if rolls.is_some() { &[][..] } else { &quickly };
     let mut fleet = Fleet::found(flags).await;

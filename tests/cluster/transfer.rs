@@ -270,15 +270,14 @@ async fn o_09_lost_storage_is_fetched_from_any_member_even_without_a_leader() {
     }
 }
 
-/// `RUSD_TEST_DISK_FAULTS=100` kills at so many of the calls to the disk, instead of a few.
+/// `RUSD_TEST_SIZE=100` kills at so many of the calls to the disk, instead of a few.
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread")]
 async fn o_09_a_kill_at_any_step_of_an_install_leaves_the_old_state_or_the_new() {
     let directory = tempfile::tempdir().unwrap();
     let library = crate::support::preloaded("faulty_disk.c", directory.path());
     let counter = directory.path().join("calls");
-    let default = rusd_kit::test_size(2, 4);
-    let tried: u64 = std::env::var("RUSD_TEST_DISK_FAULTS").map_or(default, |n| n.parse().unwrap());
+    let tried: u64 = rusd_kit::given_size().unwrap_or(rusd_kit::test_size(2, 4));
     let mut cluster = Cluster::with_flags(3, &SHORT_LOG);
     for member in [0, 1] {
         let mut calls = 0;
@@ -290,21 +289,9 @@ async fn o_09_a_kill_at_any_step_of_an_install_leaves_the_old_state_or_the_new()
             fs::write(&counter, [0; 8]).unwrap();
             let at = calls - calls * round * round / (tried * tried + tried);
             println!("member {member}: killed at call {at} of {calls}");
-            let env = [
-                ("LD_PRELOAD", library.display().to_string()),
-                (
-                    "RUSD_TEST_DISK",
-                    cluster.data_dir_of(member).display().to_string(),
-                ),
-                ("RUSD_TEST_CALLS", counter.display().to_string()),
-                ("RUSD_TEST_FAULT", "kill".to_owned()),
-                ("RUSD_TEST_FAULT_AT", at.to_string()),
-            ];
-            cluster.launch_in(
-                member,
-                &[],
-                &env.map(|(name, value)| (name.to_owned(), value)),
-            );
+            let data = cluster.data_dir_of(member);
+            let env = crate::support::faulty_disk(&library, &data, &counter, Some(("kill", at)));
+            cluster.launch_in(member, &[], &env);
             if round == 0 {
                 cluster.server(member).wait_for_log(INSTALLED);
                 calls = u64::from_ne_bytes(fs::read(&counter).unwrap().try_into().unwrap());

@@ -8,22 +8,15 @@ mod targets;
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
-use std::{env, fs, str::FromStr};
 use targets::{Outcome, Target, mutate, parts};
 
-fn variable<T: FromStr>(name: &str) -> Option<T> {
-    let text = env::var(name).ok()?;
-    let value = text.parse().ok();
-    assert!(value.is_some(), "{name}={text} is not a number");
-    value
-}
-
 fn fuzz(target: &Target) {
-    let seed: u64 = variable("RUSD_TEST_SEED").unwrap_or_else(rand::random);
+    let seed = rusd_kit::given_seed().unwrap_or_else(rand::random);
     let default = target.cases / rusd_kit::test_size(5, 1);
-    let cases = variable("RUSD_TEST_CASES").unwrap_or(default);
+    let cases = rusd_kit::given_size().unwrap_or(default);
     println!("{}: RUSD_TEST_SEED={seed}, {cases} cases", target.name);
     let mut rng = StdRng::seed_from_u64(seed);
     let corpus = (target.corpus)();

@@ -256,15 +256,14 @@ async fn run(engine: &str, rounds: u32, seed: u64, damage: bool) {
     );
 }
 
-/// How many times each engine is killed; `RUSD_TEST_CRASH_ROUNDS` asks for more.
+/// How many times each engine is killed; `RUSD_TEST_SIZE` asks for more.
 fn rounds() -> u32 {
-    let default = rusd_kit::test_size(4, 30);
-    std::env::var("RUSD_TEST_CRASH_ROUNDS").map_or(default, |rounds| rounds.parse().unwrap())
+    rusd_kit::given_size().unwrap_or(rusd_kit::test_size(4, 30))
 }
 
 /// Printed at the start; `RUSD_TEST_SEED` repeats a run's choices.
 fn seed() -> u64 {
-    std::env::var("RUSD_TEST_SEED").map_or_else(|_| rand::random(), |seed| seed.parse().unwrap())
+    rusd_kit::given_seed().unwrap_or_else(rand::random)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,7 +6,7 @@
 //! engine has everything, so nothing may be missing. After a kill, damage that looks like the crash itself may cost the
 //! end of the log, and only the log can lose anything.
 //!
-//! `RUSD_DAMAGE_TRIALS` sets how many times for each engine, `RUSD_DAMAGE_SEED` the first of the seeds.
+//! `RUSD_TEST_SIZE` sets how many times for each engine, `RUSD_TEST_SEED` the first of the seeds.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
 use crate::support;
@@ -265,14 +265,10 @@ fn damage(dir: &Path, earlier: &Path, suffix: &str, random: &mut StdRng) -> (Pat
     (name, how)
 }
 
-fn variable(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |text| text.parse().unwrap())
-}
-
 fn no_accident_goes_unnoticed(engine: &str) {
     let original = Original::make(engine);
-    let first = variable("RUSD_DAMAGE_SEED", 0);
-    let trials = variable("RUSD_DAMAGE_TRIALS", rusd_kit::test_size(12, 50));
+    let first = rusd_kit::given_seed().unwrap_or(0);
+    let trials: u64 = rusd_kit::given_size().unwrap_or(rusd_kit::test_size(12, 50));
     let next = AtomicU64::new(first);
     let outcomes = Mutex::new(Vec::new());
     std::thread::scope(|scope| {

@@ -2,7 +2,7 @@
 //! the engine, in a checkpoint or in a defragmentation. The member either goes on or ends with one line that says why;
 //! what it acknowledged is there after a restart, and nothing else.
 //!
-//! `RUSD_TEST_DISK_FAULTS=200` tries so many calls of each kind of fault and engine instead of a few.
+//! `RUSD_TEST_SIZE=200` tries so many calls of each kind of fault and engine instead of a few.
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
@@ -50,24 +50,9 @@ impl Trial {
 
     /// Everything that a member does with its disk is done within a few writes.
     fn options(&self, fault: Option<(&str, u64)>) -> Options {
-        let text = |path: &Path| path.to_str().unwrap().to_owned();
-        let mut env = vec![
-            ("LD_PRELOAD", text(&self.library)),
-            ("RUSD_TEST_DISK", text(&self.data_dir())),
-            (
-                "RUSD_TEST_CALLS",
-                text(&self.directory.path().join("calls")),
-            ),
-        ];
-        if let Some((kind, at)) = fault {
-            env.push(("RUSD_TEST_FAULT", kind.to_owned()));
-            env.push(("RUSD_TEST_FAULT_AT", at.to_string()));
-        }
-        let env = env
-            .into_iter()
-            .map(|(name, value)| (name.to_owned(), value));
+        let counter = self.directory.path().join("calls");
         Options {
-            env: env.collect(),
+            env: support::faulty_disk(&self.library, &self.data_dir(), &counter, fault),
             port: Some(self.port),
             ..Options::args(&[
                 "--storage-engine",
@@ -160,8 +145,7 @@ fn check_last_words(log: &[String], code: Option<i32>) {
 
 /// Calls that are tried for each fault and engine, spread over all that a life has.
 fn tried() -> u64 {
-    let given = std::env::var("RUSD_TEST_DISK_FAULTS");
-    given.map_or(rusd_kit::test_size(1, 6), |text| text.parse().unwrap())
+    rusd_kit::given_size().unwrap_or(rusd_kit::test_size(1, 6))
 }
 
 #[tokio::test]

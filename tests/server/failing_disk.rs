@@ -22,13 +22,7 @@ enum Next {
 fn failing(call: &str, trigger: &Path) -> Options {
     let library = support::preloaded("failing_disk.c", trigger.parent().unwrap());
     Options {
-        env: [
-            ("LD_PRELOAD", library.to_str().unwrap()),
-            ("RUSD_TEST_FAILING_CALL", call),
-            ("RUSD_TEST_FAILS_WHEN", trigger.to_str().unwrap()),
-        ]
-        .map(|(name, value)| (name.to_owned(), value.to_owned()))
-        .to_vec(),
+        env: support::failing_disk(&library, Some((call, trigger)), None),
         ..Options::default()
     }
 }
@@ -157,12 +151,7 @@ async fn stands_still(value_bytes: usize) {
     let library = support::preloaded("failing_disk.c", directory.path());
     let stalled_by = directory.path().join("disk");
     let mut options = Options::args(&["--heartbeat-interval=10", "--election-timeout=50"]);
-    options.env = [
-        ("LD_PRELOAD", &library),
-        ("RUSD_TEST_STALLED_BY", &stalled_by),
-    ]
-    .map(|(name, path)| (name.to_owned(), path.to_str().unwrap().to_owned()))
-    .to_vec();
+    options.env = support::failing_disk(&library, None, Some(stalled_by.as_path()));
     let mut server = Server::start(&data_dir, &options);
     let mut client = server.client().await;
     client.put("before", "v", None).await.unwrap();

@@ -137,15 +137,12 @@ impl Cluster {
         let Some(library) = &self.fragile else {
             return Vec::new();
         };
-        let env = [
-            ("LD_PRELOAD", library.as_path()),
-            ("RUSD_TEST_FAILING_CALL", Path::new("fdatasync")),
-            ("RUSD_TEST_FAILS_WHEN", &self.disk(member, "broken")),
-            ("RUSD_TEST_STALLED_BY", &self.disk(member, "hangs")),
-        ];
-        let text =
-            |(name, value): (&str, &Path)| (name.to_owned(), value.to_str().unwrap().to_owned());
-        env.map(text).to_vec()
+        let (broken, hangs) = (self.disk(member, "broken"), self.disk(member, "hangs"));
+        super::failing_disk(
+            library,
+            Some(("fdatasync", broken.as_path())),
+            Some(hangs.as_path()),
+        )
     }
 
     /// The file that says so of a member's disk.

@@ -1,6 +1,6 @@
-// Preloaded into a server, for the segments of its log. Once the file that RUSD_TEST_FAILS_WHEN names exists, the call that
-// RUSD_TEST_FAILING_CALL names fails with an I/O error. While somebody has a lock on the file that RUSD_TEST_STALLED_BY
-// names, every write and sync waits. With the call "slow", each sync takes 1.1 s instead of failing.
+// Preloaded into a server, for the segments of its log, with RUSD_TEST_FAILING_DISK=CALL:TRIGGER:LOCK. Any part may be
+// empty. Once the file TRIGGER exists, CALL fails with an I/O error. While somebody has a lock on the file LOCK, every
+// write and sync waits. With the call "slow", each sync takes 1.1 s instead of failing.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -11,6 +11,16 @@
 #include <sys/file.h>
 #include <sys/types.h>
 #include <unistd.h>
+
+static const char *failing, *trigger, *stalled_by;
+
+__attribute__((constructor)) static void read_setting(void) {
+    const char *setting = getenv("RUSD_TEST_FAILING_DISK");
+    char *rest = setting ? strdup(setting) : NULL;
+    failing = strsep(&rest, ":");
+    trigger = strsep(&rest, ":");
+    stalled_by = rest && *rest ? rest : NULL;
+}
 
 static int is_log(int fd) {
     char link[64], path[4096];
@@ -24,13 +34,10 @@ static int is_log(int fd) {
 }
 
 static int fails(const char *call, int fd) {
-    const char *failing = getenv("RUSD_TEST_FAILING_CALL");
-    const char *trigger = getenv("RUSD_TEST_FAILS_WHEN");
     return failing && trigger && strcmp(failing, call) == 0 && access(trigger, F_OK) == 0 && is_log(fd);
 }
 
 static void stall(int fd) {
-    const char *stalled_by = getenv("RUSD_TEST_STALLED_BY");
     if (stalled_by && is_log(fd)) {
         int lock = open(stalled_by, O_RDONLY);
         flock(lock, LOCK_SH);

@@ -1,6 +1,6 @@
-// Preloaded into a server. Counts the calls that change the files below the directory that RUSD_TEST_DISK names, in the
-// file that RUSD_TEST_CALLS names (eight bytes, shared by all threads), and makes call number RUSD_TEST_FAULT_AT go
-// wrong in the way that RUSD_TEST_FAULT names:
+// Preloaded into a server, with RUSD_TEST_FAULTY_DISK=FAULT:NUMBER:COUNTER:DIRECTORY. Counts the calls that change the
+// files below DIRECTORY in the file COUNTER (eight bytes, shared by all threads). The first call has the number 1. The
+// call with that NUMBER goes wrong in the way that FAULT names:
 //
 //   EIO, ENOSPC    it fails; the calls after it do not
 //   short          it writes half of what it was given; a call that writes nothing succeeds
@@ -27,9 +27,12 @@ static const char *disk, *fault;
 static uint64_t *calls, fault_at;
 
 __attribute__((constructor)) static void begin(void) {
-    disk = getenv("RUSD_TEST_DISK");
-    fault = getenv("RUSD_TEST_FAULT");
-    const char *at = getenv("RUSD_TEST_FAULT_AT"), *path = getenv("RUSD_TEST_CALLS");
+    const char *setting = getenv("RUSD_TEST_FAULTY_DISK");
+    char *rest = setting ? strdup(setting) : NULL;
+    fault = strsep(&rest, ":");
+    const char *at = strsep(&rest, ":");
+    const char *path = strsep(&rest, ":");
+    disk = rest;
     fault_at = at ? strtoull(at, NULL, 10) : 0;
     int fd = path ? REAL(open, path, O_RDWR) : -1;
     void *shared = mmap(NULL, sizeof *calls, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);

@@ -64,6 +64,38 @@ pub fn preloaded(source: &str, directory: &Path) -> PathBuf {
     library
 }
 
+/// The environment in which a server has `faulty_disk.c` count its calls below `directory` in the file `counter`.
+/// `fault` is a kind of fault, and the number of the call that has it.
+pub fn faulty_disk(
+    library: &Path,
+    directory: &Path,
+    counter: &Path,
+    fault: Option<(&str, u64)>,
+) -> Vec<(String, String)> {
+    let (kind, at) = fault.unwrap_or(("none", 0));
+    let setting = format!("{kind}:{at}:{}:{}", counter.display(), directory.display());
+    vec![
+        ("LD_PRELOAD".to_owned(), library.display().to_string()),
+        ("RUSD_TEST_FAULTY_DISK".to_owned(), setting),
+    ]
+}
+
+/// The environment in which a server has `failing_disk.c`. `failure` is a call, and the file whose existence makes it
+/// fail. Writes and syncs wait while the file `stalled_by` is locked.
+pub fn failing_disk(
+    library: &Path,
+    failure: Option<(&str, &Path)>,
+    stalled_by: Option<&Path>,
+) -> Vec<(String, String)> {
+    let (call, trigger) = failure.unwrap_or(("", Path::new("")));
+    let lock = stalled_by.unwrap_or(Path::new(""));
+    let setting = format!("{call}:{}:{}", trigger.display(), lock.display());
+    vec![
+        ("LD_PRELOAD".to_owned(), library.display().to_string()),
+        ("RUSD_TEST_FAILING_DISK".to_owned(), setting),
+    ]
+}
+
 /// A server process. Dropping it kills it.
 pub struct Server {
     child: Child,
@@ -90,10 +122,10 @@ impl Options {
     }
 }
 
-/// The server of this build, unless `RUSD_TEST_SERVER` names that of another platform.
+/// The server of this build, unless `RUSD_BIN` names another, such as that of another platform.
 pub fn binary() -> &'static str {
     static OTHER: std::sync::OnceLock<Option<String>> = std::sync::OnceLock::new();
-    let other = OTHER.get_or_init(|| std::env::var("RUSD_TEST_SERVER").ok());
+    let other = OTHER.get_or_init(|| std::env::var("RUSD_BIN").ok());
     other.as_deref().unwrap_or(env!("CARGO_BIN_EXE_rusd"))
 }
 

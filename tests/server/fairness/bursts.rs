@@ -21,12 +21,7 @@ async fn syncs_for(setup: Vec<Txn>, burst: Vec<Txn>) -> f64 {
     let disk = std::fs::File::create(&stalled_by).unwrap();
     let library = support::preloaded("failing_disk.c", directory.path());
     let mut options = Options::args(&["--max-txn-ops=1100", "--election-timeout=20000"]);
-    options.env = [
-        ("LD_PRELOAD", library),
-        ("RUSD_TEST_STALLED_BY", stalled_by),
-    ]
-    .map(|(name, path)| (name.to_owned(), path.display().to_string()))
-    .to_vec();
+    options.env = support::failing_disk(&library, None, Some(stalled_by.as_path()));
     let server = Server::start(&directory.path().join("data"), &options);
     let client = server.client().await;
     let send = |txn| {

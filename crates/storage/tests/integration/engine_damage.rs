@@ -3,7 +3,7 @@
 //! A store is filled, closed, and damaged in one place: a flipped bit, a block of zeros, a file cut short or missing, a
 //! block as an earlier state of the same file had it. Then it is opened, and if that goes well its content is compared
 //! with what the store held when it had applied the same entry of the log, which is where a log would go on from.
-//! `RUSD_DAMAGE_TRIALS` sets how many times for each engine.
+//! `RUSD_TEST_SIZE` sets how many times for each engine.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::BTreeMap;
@@ -244,8 +244,7 @@ fn damage(dir: &Path, earlier: &Path, random: &mut StdRng) -> String {
 }
 
 fn nothing_lies(kind: EngineKind) {
-    let default = rusd_kit::test_size(20, 120);
-    let trials = std::env::var("RUSD_DAMAGE_TRIALS").map_or(default, |text| text.parse().unwrap());
+    let trials: u64 = rusd_kit::given_size().unwrap_or(rusd_kit::test_size(20, 120));
     let original = Original::make(kind);
     let (mut refused, mut older) = (0, 0);
     for seed in 0..trials {
