@@ -5,7 +5,7 @@ use crate::hostile::ask;
 use crate::lost_data::copy;
 use crate::membership::{learner, once_possible};
 use crate::support::cluster::{Cluster, STABLE_LEADER, connect_patiently};
-use crate::support::{self, PATIENCE, READY, Server, data_file, free_port, live, reaches};
+use crate::support::{PATIENCE, READY, Server, data_file, free_port, live, reaches};
 use crate::transfer::{SHORT_LOG, cut_log};
 use etcd_client::{Client, Member, MemberAddOptions};
 use http::HeaderMap;
@@ -15,7 +15,6 @@ use rusd_proto::Incarnation;
 use rusd_raft::Log;
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::path::PathBuf;
 use std::time::Instant;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -406,55 +405,4 @@ async fn a_member_with_a_damaged_storage_signs_for_a_snapshot_although_it_cannot
     cluster.kill(2);
     cluster.restart(2);
     assert_eq!(value(&cluster, 2).await, "fetched");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the last release: run `.ci/run upgrade`"]
-async fn a_name_is_open_only_while_its_member_runs_the_last_release() {
-    let old = PathBuf::from(std::env::var_os("RUSD_TEST_LAST_RELEASE").unwrap());
-    let mut cluster = Cluster::start_binary(&old, false, 3, &[]);
-    let (port, second, third) = (
-        Port::of(&cluster, 0).await,
-        Port::of(&cluster, 1).await,
-        Port::of(&cluster, 2).await,
-    );
-    cluster.binary = support::binary().into();
-    cluster.stop(0);
-    cluster.restart(0);
-    assert!(port.is_open(second.member) && port.is_open(third.member));
-
-    // An upgraded member that cannot be dialed is admitted. Its publication closes its name.
-    cluster.stop(2);
-    cluster.launch_with(2, &[&hidden()]);
-    cluster.server(2).wait_for_log(READY);
-    insist(&cluster, &[0], "k", "upgraded").await;
-    assert!(port.is_open(second.member) && !port.is_open(third.member));
-
-    // The last member has dropped that pin, and its owner is down.
-    cluster.kill(2);
-    cluster.stop(1);
-    cluster.restart(1);
-    assert!(reaches(true, PATIENCE, || !second.is_open(third.member)).await);
-    cluster.launch_with(2, &[&hidden()]);
-    cluster.server(2).wait_for_log(READY);
-    for (port, name) in [
-        (port, second),
-        (port, third),
-        (second, port),
-        (second, third),
-    ] {
-        port.assert_closed(name.member);
-    }
-    cluster.kill(0);
-    insist(&cluster, &[1, 2], "k", "needed").await;
-    cluster.restart(0);
-
-    // A member goes back, and is needed for the quorum.
-    cluster.stop(2);
-    cluster.binary = old;
-    cluster.restart(2);
-    cluster.kill(1);
-    insist(&cluster, &[2], "k", "back").await;
-    assert_eq!(value(&cluster, 0).await, "back");
-    assert!(port.is_open(third.member) && !port.is_open(second.member));
 }

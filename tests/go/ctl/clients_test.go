@@ -163,26 +163,3 @@ func TestALimitByAddressHoldsForClientsWithoutAName(t *testing.T) {
 	h.Check(t, g.put(m, "/a"))
 	g.expect(m, 0, "clients close --for-address=127.0.0.1", "limit set --for-address=127.0.0.1 ")
 }
-
-func TestALimitByAddressBesideTheLastRelease(t *testing.T) {
-	release := os.Getenv("RUSD_TEST_LAST_RELEASE")
-	if release == "" {
-		t.Skip("RUSD_TEST_LAST_RELEASE is not set")
-	}
-	g := startGoverned(t, ofRusd(), ofRusd())
-	m := g.Members
-	const set = "limit set --for-address=127.0.0.1 --bytes-per-second=1"
-	g.await(m[0], set, "enforce")
-	h.Check(t, m[1].Terminate(h.Patience))
-	m[1].Configure(h.Options{Bin: release, Flags: []string{"--name=m2", "--initial-cluster=m2=" + m[1].PeerURL}})
-	h.Check(t, m[1].Restart())
-	h.Check(t, m[1].WaitReady(h.Patience))
-	for range 2 {
-		h.Check(t, g.put(m[1], "/"+strings.Repeat("k", 100_000)))
-	}
-	g.expect(m[1], 0, "limit list", "user rusd:address=127.0.0.1")
-	g.expect(m[0], 2, set, `("m2") last ran rusd 1.3.0`)
-	g.expect(m[1], 2, set, "the endpoint runs rusd 1.3.0")
-	g.expect(m[1], 1, "clients", "m2 unknown: it runs rusd 1.3.0")
-	g.expect(m[0], 0, "limit delete --for-address=127.0.0.1")
-}

@@ -356,7 +356,8 @@ func TestASignedTokenEndsWithItsPasswordOrItsUser_A05(t *testing.T) {
 	}
 }
 
-// TestASignOutEndsOneTokenOnAllMembers_A04 also has members that do not know the entry, and keep the token.
+// TestASignOutEndsOneTokenOnAllMembers_A04 has a leader of another program. etcd does not know the entry, and keeps
+// the token.
 func TestASignOutEndsOneTokenOnAllMembers_A04(t *testing.T) {
 	if harness.SelfCheck() {
 		t.Skip("etcd has no sign-out")

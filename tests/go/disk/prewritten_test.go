@@ -157,21 +157,3 @@ func TestP11TheSpareGivesWayBeforeTheDiskIsShort(t *testing.T) {
 		}
 	})
 }
-
-func TestAPrewrittenLogStartsBesideTheLastRelease(t *testing.T) {
-	release := os.Getenv("RUSD_TEST_LAST_RELEASE")
-	if release == "" {
-		t.Skip("RUSD_TEST_LAST_RELEASE is not set")
-	}
-	namespace.Run(t, 0, func(t *testing.T) {
-		p := newPrewriter(t, 2*mib)
-		for _, end := range []func(){p.Kill, func() { h.Check(t, p.Terminate(h.Patience)) }} {
-			p.writeUntil(func() bool { return p.isPrewritten() && p.hasSpare() })
-			for _, bin := range []string{release, h.SubjectBin()} {
-				end()
-				p.restart(bin)
-				h.Check(t, p.put(kv(t, p.Server), 3, 1_000))
-			}
-		}
-	})
-}

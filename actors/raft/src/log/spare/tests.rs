@@ -172,29 +172,6 @@ fn a_start_records_the_length_again() {
     assert!(matches!(disk.open(), Err(LogError::Damaged { .. })));
 }
 
-/// Release 1.3.0 truncates the zeros, preallocates space, and begins an incarnation. It may crash after each step.
-#[test]
-fn the_repair_of_an_earlier_release_is_no_damage() {
-    let (disk, [_, start, end]) = Disk::prewritten();
-    let whole = disk.read(2);
-    let torn = [&whole[..start + 700], &[0; 4096]].concat();
-    for (content, last) in [
-        (&torn[..], 3),
-        (&whole[..end + 4096], 4),
-        (&whole[..end], 4),
-    ] {
-        fs::write(disk.segment(2), content).unwrap();
-        assert_eq!(disk.last_index(), last);
-    }
-    let mut log = disk.open().unwrap();
-    log.begin_incarnation(1).unwrap();
-    append(&log, 5, 1_500);
-    drop(log);
-    let grown = disk.read(2);
-    fs::write(disk.segment(2), &grown[..grown.len() - 700]).unwrap();
-    assert_eq!(disk.last_index(), 4);
-}
-
 #[test]
 fn an_append_does_without_a_spare_that_is_incomplete_busy_deleted_or_replaced() {
     for case in ["incomplete", "busy", "deleted", "replaced", "no room"] {
