@@ -10,7 +10,7 @@ import { fileURLToPath } from "node:url";
 
 export const ROOT = fileURLToPath(new URL("../../..", import.meta.url));
 export const RUSD = process.env.RUSD_BIN ?? join(ROOT, "target/debug/rusd");
-export const RUSDCTL = process.env.RUSDCTL_BIN ?? join(dirname(RUSD), "rusdctl");
+export const RUSDCTL = join(dirname(RUSD), "rusdctl");
 export const ETCD = process.env.ETCD_BIN ?? join(ROOT, "target/go-bin/etcd");
 
 /** How long any condition may take. Only a failing test waits this long. */

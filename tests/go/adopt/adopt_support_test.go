@@ -1,5 +1,5 @@
 // Package adopt starts rusd with --adopt-etcd-data on the directories of real,
-// single etcd members. It needs scripts/internal/older-etcd.sh.
+// single etcd members. It needs `scripts/tools.sh older-etcd`.
 package adopt
 
 import (

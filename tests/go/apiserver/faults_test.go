@@ -1,13 +1,11 @@
-// Package apiserver runs a packaged kube-apiserver on three members. `scripts/helm.sh tools` installs it.
+// Package apiserver runs a packaged kube-apiserver on three members. `scripts/tools.sh helm` installs it.
 package apiserver
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"path/filepath"
 	"slices"
 	"syscall"
@@ -19,7 +17,7 @@ import (
 )
 
 // fullFor is how long the follower's disk is full.
-var fullFor = h.Must(time.ParseDuration(cmp.Or(os.Getenv("RUSD_TEST_FULL_FOR"), "1m")))
+const fullFor = time.Minute
 
 const configMaps = "/api/v1/namespaces/default/configmaps"
 

@@ -64,7 +64,7 @@ func launch(t *testing.T, program string, flags ...string) func() {
 	defer log.Close()
 	cmd.Stderr, cmd.SysProcAttr = log, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
-		t.Fatalf("%v: run scripts/helm.sh tools", err)
+		t.Fatalf("%v: run `scripts/tools.sh helm`", err)
 	}
 	stop := sync.OnceFunc(func() {
 		_ = cmd.Process.Kill()

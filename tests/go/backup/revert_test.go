@@ -219,8 +219,7 @@ func TestRevertSurvivesAKillAtEveryCall(t *testing.T) {
 		run(t, "cp", "-a", m.DataDir(), dir)
 		counter := h.File(t, make([]byte, 8))
 		cmd := exec.CommandContext(t.Context(), rusd.tool, "revert", "--data-dir", dir+"/data")
-		cmd.Env = []string{"LD_PRELOAD=" + library, "RUSD_TEST_DISK=" + dir, "RUSD_TEST_CALLS=" + counter,
-			"RUSD_TEST_FAULT=kill", fmt.Sprint("RUSD_TEST_FAULT_AT=", killAt)}
+		cmd.Env = []string{"LD_PRELOAD=" + library, fmt.Sprintf("RUSD_TEST_FAULTY_DISK=kill:%d:%s:%s", killAt, counter, dir)}
 		if out, err := cmd.CombinedOutput(); err != nil && cmd.ProcessState.Exited() {
 			t.Fatalf("%v\n%s", err, out)
 		}

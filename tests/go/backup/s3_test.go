@@ -38,7 +38,7 @@ func init() {
 func startSeaweed(t *testing.T) *url.URL {
 	bin := filepath.Join(h.Root(), "target", "seaweedfs", "bin", "weed")
 	if _, err := os.Stat(bin); err != nil {
-		t.Skip("SeaweedFS is not installed: run scripts/seaweedfs.sh")
+		t.Skip("SeaweedFS is not installed: run `scripts/tools.sh seaweedfs`")
 	}
 	dir, ports := t.TempDir(), h.Need(h.FreePorts(8))(t)
 	identities := fmt.Sprintf(`{"identities": [{"name": "anonymous", "actions": ["List"]},

@@ -59,7 +59,7 @@ func googleBucket() *bucket {
 func startAzurite(t *testing.T) string {
 	bin := filepath.Join(h.Root(), "target/azurite/node_modules/.bin/azurite-blob")
 	if _, err := os.Stat(bin); err != nil {
-		t.Fatal("Azurite is not installed: run scripts/azurite.sh")
+		t.Fatal("Azurite is not installed: run `scripts/tools.sh azurite`")
 	}
 	dir, port := t.TempDir(), fmt.Sprint(h.Need(h.FreePorts(1))(t)[0])
 	cmd := exec.Command(bin, "--disableTelemetry", "--silent", "--inMemoryPersistence", "--blobHost", "127.0.0.1", "--blobPort", port)

@@ -1,5 +1,5 @@
 // Package backup takes data from real etcd to rusd and back: snapshots, data
-// directories, and rusdutl beside etcdutl. It needs scripts/internal/older-etcd.sh.
+// directories, and rusdutl beside etcdutl. It needs `scripts/tools.sh older-etcd`.
 package backup
 
 import (

@@ -97,6 +97,6 @@ func (b budget) check(build string, measured map[string]counts, withInstructions
 		return nil
 	}
 	return errors.New("\nerror: " + strings.Join(problems, "\nerror: ") + fmt.Sprintf(
-		"\nThe margin is %.0f %% for instructions and %.1f %% for allocations. If the cost is justified, run\n    scripts/request-cost.sh %s -update 'THE REASON'\nand commit %s.",
+		"\nThe margin is %.0f %% for instructions and %.1f %% for allocations. If the cost is justified, run\n    scripts/bench.sh cost %s -update 'THE REASON'\nand commit %s.",
 		100*budgetMargin, 100*allocationMargin, build, budgetFile))
 }

@@ -1,5 +1,5 @@
 // Package clients runs programs that use other people's libraries for etcd,
-// which scripts/clients.sh installs. With etcd for RUSD_BIN it checks the
+// which `scripts/tools.sh clients` installs. With etcd for RUSD_BIN it checks the
 // programs themselves.
 package clients
 
@@ -32,7 +32,7 @@ func run(t *testing.T, options harness.Options, interpreter, program string, arg
 	cmd.Env = append(harness.CleanEnv(), "NODE_PATH="+filepath.Join(installed, "node", "node_modules"), "no_proxy=localhost,"+host)
 	cmd.Stderr = t.Output()
 	if out, err := cmd.Output(); err != nil || string(out) != "done\n" {
-		t.Fatalf("%s: %v (has scripts/clients.sh run?)\n%s\n%s", program, err, out, srv.LogTail(20))
+		t.Fatalf("%s: %v (has `scripts/tools.sh clients` run?)\n%s\n%s", program, err, out, srv.LogTail(20))
 	}
 }
 

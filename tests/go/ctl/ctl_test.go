@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -22,9 +23,11 @@ import (
 // callTimeout bounds one call of etcdctl.
 const callTimeout = harness.Patience
 
+var printsSteps = flag.Bool("transcript", false, "print every line of the cases with etcd's answer")
+
 // TestCtl runs all cases. Those of a file share a pair of servers, which see
 // the same calls and so have the same revisions; after a failure the pair is
-// replaced. CTL_TRANSCRIPT=1 prints what etcdctl printed for etcd.
+// replaced. -transcript prints what etcdctl printed for etcd.
 func TestCtl(t *testing.T) {
 	cases, err := Load("cases")
 	if err != nil {
@@ -113,7 +116,7 @@ func run(t *testing.T, pair *harness.Pair, c *Case) error {
 	lines := append(c.Lines, Line{Text: `del "" --from-key=true`})
 	for _, line := range lines {
 		etcd, subject := pair.Both(func(s *harness.Side) string { return players[s].line(line) })
-		if os.Getenv("CTL_TRANSCRIPT") != "" {
+		if *printsSteps {
 			t.Logf("%s\n    %s", line.Text, strings.ReplaceAll(etcd, "\n", "\n    "))
 		}
 		for _, want := range line.Expect {

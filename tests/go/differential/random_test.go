@@ -2,6 +2,7 @@ package differential
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -18,20 +19,18 @@ import (
 	"rusd/tests/harness"
 )
 
-func numberFrom(variable string, fallback int) int {
-	if n, err := strconv.Atoi(os.Getenv(variable)); err == nil {
-		return n
-	}
-	return fallback
-}
+var (
+	drawsSeeds      = flag.Bool("explore", false, "draw new seeds for the random sequences")
+	sequenceLength  = flag.Int("ops", 250, "the operations in each random sequence")
+	shrinksFailures = flag.Bool("shrink", false, "look for a shorter random sequence that fails")
+)
 
 // TestRandomSequences runs random operations on both servers and compares
 // every reply, what every watch saw, and the hash of the whole history, before
 // and after a kill.
 //
 // The seeds are always the same ones, so that what fails here fails for
-// everybody; DIFF_EXPLORE=1 draws new ones. DIFF_SEED repeats one sequence; DIFF_SEQUENCES and DIFF_OPS say how many
-// and how long; DIFF_SHRINK=1 looks for a shorter sequence that fails.
+// everybody; -explore draws new ones. RUSD_TEST_SEED repeats one sequence, and RUSD_TEST_SIZE sets their number.
 func TestRandomSequences(t *testing.T) {
 	randomSequences(t, func() (*harness.Pair, error) { return harness.StartPair() })
 }
@@ -47,16 +46,16 @@ func TestRandomSequencesOnEachEngine(t *testing.T) {
 type starter func() (*harness.Pair, error)
 
 func randomSequences(t *testing.T, start starter) {
-	count, length := numberFrom("DIFF_SEQUENCES", 10), numberFrom("DIFF_OPS", 250)
+	count, length := harness.GivenSize(t, harness.Size(2, 10)), *sequenceLength
 	seeds := make([]int, count)
 	for i := range seeds {
 		seeds[i] = i + 1
-		if os.Getenv("DIFF_EXPLORE") != "" {
+		if *drawsSeeds {
 			seeds[i] = int(rand.Uint32())
 		}
 	}
-	if seed := os.Getenv("DIFF_SEED"); seed != "" {
-		seeds = []int{numberFrom("DIFF_SEED", 0)}
+	if seed := os.Getenv("RUSD_TEST_SEED"); seed != "" {
+		seeds = []int{harness.Need(strconv.Atoi(seed))(t)}
 	}
 	for _, seed := range seeds {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
@@ -65,8 +64,8 @@ func randomSequences(t *testing.T, start starter) {
 			if err == nil {
 				return
 			}
-			t.Errorf("DIFF_SEED=%d DIFF_OPS=%d, after %d operations: %v", seed, length, len(ops), err)
-			if os.Getenv("DIFF_SHRINK") != "" {
+			t.Errorf("RUSD_TEST_SEED=%d with -ops=%d, after %d operations: %v", seed, length, len(ops), err)
+			if *shrinksFailures {
 				ops, err = shrink(t, start, ops, err)
 				t.Errorf("shortest found, %d operations: %v", len(ops), err)
 				for _, op := range ops {

@@ -1,20 +1,18 @@
 package differential
 
 import (
-	"errors"
-	"fmt"
-	"os"
+	"flag"
 	"strings"
 	"testing"
 
 	"rusd/tests/harness"
 )
 
+var printsSteps = flag.Bool("transcript", false, "print every step of the scripts with etcd's answer")
+
 // TestScripts runs cases/*.txt. The cases of a file share a pair of servers,
 // so that all revisions are equal on both; after a failure the next case gets
 // a new pair. Files run in parallel.
-//
-// DIFF_TRANSCRIPT=1 prints every step with etcd's answer.
 func TestScripts(t *testing.T) { runScripts(t, harness.StartPair, func(string) bool { return false }) }
 
 // TestOverTLS_P02 runs them over mutual TLS.
@@ -110,7 +108,7 @@ func runGroup(t *testing.T, start pairStarter, cases []*Case) {
 
 func runCase(t *testing.T, pair *harness.Pair, c *Case) error {
 	trace := func(string) {}
-	if os.Getenv("DIFF_TRANSCRIPT") != "" {
+	if *printsSteps {
 		trace = func(s string) { t.Log(s) }
 	}
 	return Run(pair, c, trace)
@@ -123,14 +121,5 @@ func reportCase(t *testing.T, pair *harness.Pair, c *Case, err error) {
 		if !side.Server.Alive() {
 			t.Errorf("%s has ended:\n%s", side.Label, side.Server.LogTail(20))
 		}
-	}
-	var mismatch *Mismatch
-	if out := os.Getenv("DIFF_FAILURES"); out != "" && errors.As(err, &mismatch) {
-		f, openErr := os.OpenFile(out, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o644)
-		if openErr != nil {
-			t.Fatal(openErr)
-		}
-		defer f.Close()
-		fmt.Fprintf(f, "%s.txt: %s\n  %s\n", c.File, c.Title, strings.ReplaceAll(mismatch.Error(), "\n", "\n  "))
 	}
 }

@@ -1,10 +1,11 @@
 // Package explorer runs real members through seeded plans of client work,
 // operator commands and faults, and checks general rules against a model.
 // scripts/faults.sh runs it with new seeds, and CONTRIBUTING.md says how to
-// extend it. It needs scripts/internal/older-etcd.sh and the program of tests/history.
+// extend it. It needs `scripts/tools.sh older-etcd` and the program of tests/history.
 package explorer
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -20,7 +21,7 @@ import (
 	"rusd/tests/namespace"
 )
 
-// fixedSeeds run unless scripts/faults.sh names a seed or a plan.
+// fixedSeeds run unless RUSD_TEST_SEED names a seed, or -plan gives a plan.
 var fixedSeeds = []uint64{62621, 78570, 335166, 291875, 747854}
 
 // clonePlan runs with the fixed seeds.
@@ -30,37 +31,45 @@ const clonePlan = "backup=s3 clone/running:1:1 clone/old:1:2 clone/stopped:1:3 r
 var racy = regexp.MustCompile(`\b(operator=|(quota|memory|disk)-mib=|housekeeping=|damage|lose-|replace|prefix-quota|setting/|` +
 	`partition/link|disk/(full|nearly-full|hung|failing)|store/(slow|loses-objects|web-page))`)
 
+// slack is how much older than it claims a point may be. The manual allows 2 s if the uploader lags.
+const slack = 2 * time.Second
+
+// TestMain sets these.
 var (
-	chosenSeed, chosenPlan = os.Getenv("RUSD_EXPLORE_SEED"), os.Getenv("RUSD_EXPLORE_PLAN")
+	chosenSeed, chosenPlan string
 	// out is the directory of scripts/faults.sh for the failures so far, and for the logs of their members.
-	out = os.Getenv("RUSD_EXPLORE_OUT")
+	out string
 	// patience is how long a cluster without faults may take to recover.
-	patience = seconds("RUSD_EXPLORE_PATIENCE", 300, 60)
+	patience time.Duration
 	// notice is how long doctor may overlook a fault.
-	notice = patience / 3
+	notice time.Duration
 	// attempt is how long a request or a command may take while a fault lasts.
-	attempt = patience / 6
-	// slack is how much older than it claims a point may be. The manual allows 2 s if the uploader lags.
-	slack = seconds("RUSD_EXPLORE_SLACK", 2, 2)
+	attempt time.Duration
 	// isTimed is false for the fixed seeds, which judge a restore to a time only by the order of events.
-	isTimed = chosenSeed+chosenPlan != ""
+	isTimed bool
 	// shortening is how long the plan of one seed is shortened.
-	shortening = seconds("RUSD_EXPLORE_SHORTEN", 120, 300)
+	shortening time.Duration
 )
 
-// seconds reads a time limit. The fixed seeds get one that an overloaded machine keeps too.
-func seconds(variable string, forFixedSeeds, forOthers int) time.Duration {
-	if text := os.Getenv(variable); text != "" {
-		return time.Duration(h.Must(strconv.Atoi(text))) * time.Second
+func readSettings() {
+	flag.StringVar(&chosenPlan, "plan", "", "a plan to run instead of the fixed seeds")
+	flag.StringVar(&out, "out", "", "the directory for failures and logs")
+	flag.DurationVar(&patience, "patience", 0, "how long a recovery may take; the default is 1m, and 5m for the fixed seeds")
+	flag.Parse()
+	chosenSeed = os.Getenv("RUSD_TEST_SEED")
+	isTimed = chosenSeed+chosenPlan != ""
+	if isTimed {
+		patience, shortening = cmp.Or(patience, time.Minute), 5*time.Minute
+	} else {
+		// The fixed seeds get a limit that an overloaded machine keeps too.
+		patience, shortening = cmp.Or(patience, 5*time.Minute), 2*time.Minute
 	}
-	if chosenSeed+chosenPlan == "" {
-		return time.Duration(forFixedSeeds) * time.Second
-	}
-	return time.Duration(forOthers) * time.Second
+	notice, attempt = patience/3, patience/6
 }
 
 func TestMain(m *testing.M) {
 	flag.Set("test.parallel", "2")
+	readSettings()
 	// With static keys and no proxy, no program asks anything but the mock store.
 	for _, variable := range os.Environ() {
 		name, _, _ := strings.Cut(variable, "=")

@@ -164,7 +164,7 @@ func (w *world) launch(m *member) {
 	m.kill()
 	opts := h.Options{Bin: h.SubjectBin(), TLS: w.tls(), Flags: w.flags(m), Under: []string{
 		"nsenter", "--net=" + w.hosts[m.host-1], "env", "LD_PRELOAD=" + w.preload, "RUSD_TEST_CLOCK=" + m.control("clock"),
-		"RUSD_TEST_STALLED_BY=" + m.control("stall"), "RUSD_TEST_FAILING_CALL=fdatasync", "RUSD_TEST_FAILS_WHEN=" + m.control("fail"),
+		"RUSD_TEST_FAILING_DISK=fdatasync:" + m.control("fail") + ":" + m.control("stall"),
 		"TMPDIR=" + m.Dir,
 	}}
 	if m.isEtcd {

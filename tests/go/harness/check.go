@@ -1,6 +1,10 @@
 package harness
 
-import "testing"
+import (
+	"os"
+	"strconv"
+	"testing"
+)
 
 // Check ends the test at an error.
 func Check(t testing.TB, err error) {
@@ -25,4 +29,13 @@ func Size[T any](short, long T) T {
 		return short
 	}
 	return long
+}
+
+// GivenSize is the number in RUSD_TEST_SIZE, or else the usual size of a test. Each test says what it counts.
+func GivenSize(t testing.TB, usual int) int {
+	t.Helper()
+	if text := os.Getenv("RUSD_TEST_SIZE"); text != "" {
+		return Need(strconv.Atoi(text))(t)
+	}
+	return usual
 }

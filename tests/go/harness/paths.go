@@ -47,10 +47,10 @@ func goBin(variable, name string) string {
 	return filepath.Join(Root(), "target", "go-bin", name)
 }
 
-// EtcdBin is the real etcd: $ETCD_BIN, or what scripts/go-tools.sh built.
+// EtcdBin is the real etcd: $ETCD_BIN, or what `scripts/tools.sh etcd` built.
 func EtcdBin() string { return goBin("ETCD_BIN", "etcd") }
 
-// EtcdctlBin is the real etcdctl: $ETCDCTL_BIN, or what scripts/go-tools.sh
+// EtcdctlBin is the real etcdctl: $ETCDCTL_BIN, or what `scripts/tools.sh etcd`
 // built.
 func EtcdctlBin() string { return goBin("ETCDCTL_BIN", "etcdctl") }
 
@@ -75,9 +75,8 @@ func SelfCheck() bool {
 	return errA == nil && errB == nil && os.SameFile(a, b)
 }
 
-// EtcdutlBin is the real etcdutl: $ETCDUTL_BIN, or what scripts/go-tools.sh
-// built.
-func EtcdutlBin() string { return goBin("ETCDUTL_BIN", "etcdutl") }
+// EtcdutlBin is the real etcdutl, which `scripts/tools.sh etcd` built.
+func EtcdutlBin() string { return filepath.Join(Root(), "target", "go-bin", "etcdutl") }
 
 // RusdutlBin is the tool that was built with the server under test.
 func RusdutlBin() string { return filepath.Join(filepath.Dir(SubjectBin()), "rusdutl") }

@@ -2,12 +2,12 @@ package helm
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -28,22 +28,20 @@ func buildImages() {
 		"BUILD="+filepath.Dir(h.SubjectBin()), "ETCDCTL="+h.EtcdctlBin(), "ETCD="+h.EtcdBin(), "IMAGES="+directory("images")))
 }
 
-// releasedImage lays out an image with the programs that RUSD_TEST_NAME_RUSD and RUSD_TEST_NAME_RUSDCTL name.
-func releasedImage(name string) func() (string, error) {
-	variable := "RUSD_TEST_" + strings.ToUpper(name) + "_RUSD"
-	return sync.OnceValues(func() (string, error) {
-		return shell(`cd "$IMAGES"; cp -al rusd "$NAME"
-			cp --remove-destination "$RUSD" "$NAME/usr/local/bin/rusd"
-			cp --remove-destination "$RUSDCTL" "$NAME/usr/local/bin/rusdctl"
-			# The image of static programs has no libraries.
-			ldd "$RUSD" "$RUSDCTL" | grep -oP '/\S+(?= \(0x)' | sort -u | xargs -I{} install -D {} "$NAME{}"
-			install -m 644 -t "$NAME/etc" /etc/ld.so.cache`,
-			"RUSD="+os.Getenv(variable), "RUSDCTL="+os.Getenv(variable+"CTL"), "IMAGES="+directory("images"), "NAME="+name)
-	})
-}
-
-// The image "third" has the programs of 1.3.0.
-var buildThirdImage = releasedImage("third")
+// buildLastImage lays out the image "last", with the server that RUSD_TEST_LAST_RELEASE names and the rusdctl beside it.
+var buildLastImage = sync.OnceValues(func() (string, error) {
+	server := os.Getenv("RUSD_TEST_LAST_RELEASE")
+	if server == "" {
+		return "", errors.New("RUSD_TEST_LAST_RELEASE is not set")
+	}
+	return shell(`cd "$IMAGES"; cp -al rusd last
+		cp --remove-destination "$RUSD" last/usr/local/bin/rusd
+		cp --remove-destination "$RUSDCTL" last/usr/local/bin/rusdctl
+		# The image of static programs has no libraries.
+		ldd "$RUSD" "$RUSDCTL" | grep -oP '/\S+(?= \(0x)' | sort -u | xargs -I{} install -D {} "last{}"
+		install -m 644 -t last/etc /etc/ld.so.cache`,
+		"RUSD="+server, "RUSDCTL="+filepath.Join(filepath.Dir(server), "rusdctl"), "IMAGES="+directory("images"))
+})
 
 type mount struct {
 	Source, Target string

@@ -112,26 +112,27 @@ func TestStoreWithDataStaysOpen(t *testing.T) {
 	r.hasLogged("rusd-0", "changes only a store that was never written")
 }
 
-func TestUpgradeFromTheThirdChart(t *testing.T) {
+// A release that is open and has data stays open when the default of auth.enabled applies again.
+func TestUpgradeFromTheLastChart(t *testing.T) {
 	onlyInLongForm(t)
-	r := newRelease(t, "third")
-	r.run("helm install rusd " + r.chartOf(thirdChart) + " --wait" + thirdImage)
+	r := newRelease(t, "last")
+	r.run("helm install rusd " + r.chartOf(lastChart) + " --wait --set auth.enabled=false" + lastImage)
 	members := r.check(3)
-	// The old image ignores the password.
-	for _, script := range []string{"helm upgrade rusd packaging/helm" + thirdImage, "helm upgrade rusd packaging/helm", "helm rollback rusd 1"} {
+	const upgrade = "helm upgrade rusd packaging/helm"
+	for _, script := range []string{upgrade + lastImage, upgrade + currentImage, "helm rollback rusd 1"} {
 		r.runWithWrites(script + " --wait")
 		r.equal("the members", r.check(3), members)
 		r.isOpen()
 	}
 }
 
-func TestRenderedUpgradeFromTheThirdChart(t *testing.T) {
+func TestRenderedUpgradeFromTheLastChart(t *testing.T) {
 	onlyInLongForm(t)
 	t.Parallel()
 	for _, auth := range []string{"false", "true"} {
 		t.Run(auth, func(t *testing.T) {
-			r := newRelease(t, "third-"+auth)
-			r.run("helm template rusd " + r.chartOf(thirdChart) + thirdImage + ",replicas=1,auth.enabled=" + auth + " --skip-tests | kubectl apply -f -")
+			r := newRelease(t, "last-"+auth)
+			r.run("helm template rusd " + r.chartOf(lastChart) + lastImage + ",replicas=1,auth.enabled=" + auth + " --skip-tests | kubectl apply -f -")
 			h.Check(t, r.awaitJob("rusd-rollout"))
 			r.run("kubectl delete job rusd-prepare rusd-rollout")
 			if auth == "true" {

@@ -1,4 +1,4 @@
-// Package helm tests the Helm chart and the Compose file without a container engine. Run it with scripts/helm.sh.
+// Package helm tests the Helm chart and the Compose file without a container engine. Run it with `scripts/k8s.sh helm`.
 //
 // Helm, kubectl, the API server and the controllers are real. This package replaces the scheduler, the kubelet, the
 // container runtime and the cluster's DNS. It enforces no resource limit, seccomp profile or affinity. Everything runs
@@ -6,6 +6,7 @@
 package helm
 
 import (
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -26,8 +27,12 @@ const (
 )
 
 var (
-	tools   = os.Getenv("RUSD_TEST_HELM_TOOLS")
-	scratch = os.Getenv("RUSD_TEST_HELM_SCRATCH")
+	tools = os.Getenv("RUSD_TEST_HELM_TOOLS")
+	// scratch is set only in the child process that has the namespaces.
+	scratch = os.Getenv("RUSD_TEST_CHILD")
+
+	helmProgram = flag.String("helm", "helm", "the program to run as Helm, such as helm3")
+	chartPath   = flag.String("chart", "packaging/helm", "the chart to install: a directory or a package")
 )
 
 func TestMain(m *testing.M) {
@@ -54,7 +59,7 @@ func TestMain(m *testing.M) {
 func runInNamespaces() int {
 	dir := h.Must(os.MkdirTemp("", "rusd-helm-"))
 	cmd := exec.Command(h.Must(os.Executable()), os.Args[1:]...)
-	cmd.Env = append(os.Environ(), "RUSD_TEST_HELM_SCRATCH="+dir)
+	cmd.Env = append(os.Environ(), "RUSD_TEST_CHILD="+dir)
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNET, Unshareflags: syscall.CLONE_NEWNS,

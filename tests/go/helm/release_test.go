@@ -1,7 +1,6 @@
 package helm
 
 import (
-	"cmp"
 	"fmt"
 	"os"
 	"slices"
@@ -26,10 +25,10 @@ type release struct {
 
 func newRelease(t *testing.T, namespace string) *release {
 	if tools == "" {
-		t.Skip("run scripts/helm.sh test")
+		t.Skip("run `scripts/k8s.sh helm`")
 	}
 	t.Parallel()
-	r := &release{T: t, name: "rusd", helm: cmp.Or(os.Getenv("RUSD_TEST_HELM"), "helm"), namespace: namespace, kubeconfig: kubeconfig(namespace)}
+	r := &release{T: t, name: "rusd", helm: *helmProgram, namespace: namespace, kubeconfig: kubeconfig(namespace)}
 	labels := object{"pod-security.kubernetes.io/enforce": "restricted", "pod-security.kubernetes.io/warn": "restricted"}
 	h.Check(t, api("POST", "/api/v1/namespaces", object{"metadata": object{"name": namespace, "labels": labels}}, nil))
 	r.await(func() error { return api("GET", core(namespace, "serviceaccounts", "default"), nil, nil) })
@@ -115,8 +114,7 @@ func (r *release) await(condition func() error) {
 
 // deploy is the command that installs or upgrades the release.
 func (r *release) deploy(flags string) string {
-	chart := cmp.Or(os.Getenv("RUSD_TEST_CHART"), "packaging/helm")
-	return "helm upgrade --install " + r.name + " " + chart + " --reuse-values " + flags
+	return "helm upgrade --install " + r.name + " " + *chartPath + " --reuse-values " + flags
 }
 
 func (r *release) member(ordinal int) (box sandbox) {

@@ -12,16 +12,18 @@ import (
 )
 
 const (
-	thirdImage   = " --set image.repository=third,image.tag=1.3.0"
+	lastVersion  = "2.0.0"
+	lastImage    = " --set image.repository=last,image.tag=" + lastVersion
 	currentImage = " --set image.repository=rusd,image.tag="
 )
 
-// The commits of the charts 1.0.0, 1.1.0 and 1.3.0. What the first two have installed outlives an upgrade to the third.
-const firstChart, secondChart, thirdChart = "c6e45ee7", "5e9ac2b2", "da81d51c"
+// The commits of the charts 1.0.0 and 1.1.0, and of the last release. The objects that the first two have installed
+// outlive every upgrade, so the tests still install them, with the image of the last release.
+const firstChart, secondChart, lastChart = "c6e45ee7", "5e9ac2b2", "3063e35e"
 
-// chartOf returns the directory of a released chart, and provides the image 1.3.0.
+// chartOf returns the directory of a released chart, and provides the image of the last release.
 func (r *release) chartOf(commit string) string {
-	h.Need(buildThirdImage())(r)
+	h.Need(buildLastImage())(r)
 	dir := r.TempDir()
 	r.run("git archive " + commit + " packaging/helm packaging/prometheus | tar -x -C " + dir)
 	return dir + "/packaging/helm"
@@ -72,7 +74,7 @@ func (r *release) runWithWrites(script string) {
 
 func TestUpgradeFromTheFirstChart(t *testing.T) {
 	withEachHelm(t, "first", func(r *release) {
-		old := r.chartOf(firstChart) + " --wait --set global.defaultStorageClass=ignored " + secure + thirdImage
+		old := r.chartOf(firstChart) + " --wait --set global.defaultStorageClass=ignored " + secure + lastImage
 		r.run("helm install rusd " + old)
 		r.logIn()
 		const fixed = `kubectl get statefulset rusd -o jsonpath='{.spec.selector}{.spec.volumeClaimTemplates}'
@@ -107,7 +109,7 @@ func TestUpgradeFromTheFirstChart(t *testing.T) {
 
 func TestUpgradeFromTheSecondChart(t *testing.T) {
 	withEachHelm(t, "second", func(r *release) {
-		r.run("helm install rusd " + r.chartOf(secondChart) + " --wait " + secure + thirdImage)
+		r.run("helm install rusd " + r.chartOf(secondChart) + " --wait " + secure + lastImage)
 		r.logIn()
 		const fixed = `kubectl get networkpolicy rusd -o jsonpath='{.spec}'
 			kubectl get secret rusd-{root,peer-ca,peer-tls,client-ca,client-tls,server-tls} -o jsonpath='{.items[*].data}'`
@@ -126,16 +128,15 @@ func TestUpgradeByTheManual(t *testing.T) {
 	onlyInLongForm(t)
 	r := newRelease(t, "manual")
 	r.createArchive()
-	r.run("helm install rusd " + r.chartOf(thirdChart) + " --wait " + secure + backup + thirdImage)
+	r.run("helm install rusd " + r.chartOf(lastChart) + " --wait " + secure + backup + lastImage)
 	r.logIn()
 	members := r.check(3)
 	r.awaitBackup()
 
 	steps := h.Chapters("helm.md")["Upgrades"]["Upgrades"]
 	place := fmt.Sprintf("cd %q; ln -sfn $OLDPWD/packaging .\n", directory("files", r.namespace))
-	// The runbook gives this change for the image 1.3.0.
-	r.runPrepared(strings.Replace(chartRunbooks()["Save a snapshot"][0], "rusdctl chart as-root etcdctl", "etcdctl "+r.login[0], 1))
-	r.run(place + steps[0] + "\nsed -i 's/repository: third/repository: rusd/; s/tag: .*/tag: \"new\"/' mine.yaml")
+	r.runbook("Save a snapshot", 0)
+	r.run(place + steps[0] + "\nsed -i 's/repository: last/repository: rusd/; s/tag: .*/tag: \"new\"/' mine.yaml")
 	for _, step := range []struct {
 		script string
 		isOld  bool
@@ -144,7 +145,7 @@ func TestUpgradeByTheManual(t *testing.T) {
 		r.equal("the members", r.check(3), members)
 		for i := range 3 {
 			version := h.Need(output(r.member(i).command("rusd", "--version")))(r)
-			if strings.Contains(version, "1.3.0") != step.isOld {
+			if strings.Contains(version, lastVersion) != step.isOld {
 				t.Fatalf("the member %d runs %s after %s", i, version, step.script)
 			}
 		}

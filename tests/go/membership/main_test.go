@@ -1,5 +1,5 @@
 // Package membership runs real members with --auto-membership under load, and checks what their clients saw. It needs
-// scripts/go-tools.sh and the program of tests/history.
+// `scripts/tools.sh etcd` and the program of tests/history.
 package membership
 
 import (

@@ -37,7 +37,7 @@ func inPlace(t *testing.T, name string, etcd kind, test func(*testing.T)) {
 	t.Run(name, func(t *testing.T) {
 		server, _ := etcd.programs()
 		if _, err := os.Stat(server); err != nil {
-			t.Skipf("scripts/internal/older-etcd.sh all builds %s", etcd)
+			t.Skipf("`scripts/tools.sh etcd-patches` builds %s", etcd)
 		}
 		namespace.Run(t, syscall.CLONE_NEWNET, test)
 	})

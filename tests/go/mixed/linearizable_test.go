@@ -24,7 +24,7 @@ func TestLinearizable(t *testing.T) {
 					w.reserve(k)
 				}
 				w.start(50 * time.Millisecond)
-				for range setting(t, "RUSD_TEST_CYCLES", 1) {
+				for range h.GivenSize(t, 1) {
 					w.cycle()
 				}
 				w.traffic.awaitEveryStep()

@@ -1,5 +1,5 @@
 // Package mixed tries clusters of etcd and rusd members under faults, and the
-// ways from the one server to the other. It needs scripts/internal/older-etcd.sh and the
+// ways from the one server to the other. It needs `scripts/tools.sh older-etcd` and the
 // program of tests/history; scripts/mixed.sh runs it at length.
 package mixed
 
@@ -7,7 +7,6 @@ import (
 	"context"
 	"flag"
 	"os"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -55,15 +54,6 @@ func (k kind) minor() string { return strings.TrimPrefix(string(k), "etcd-")[:3]
 func (k kind) options() h.Options {
 	server, _ := k.programs()
 	return h.Options{Bin: server}
-}
-
-// setting is a number from the environment, which, unlike a flag, reaches a
-// test in its namespaces.
-func setting(t *testing.T, name string, usual int) int {
-	if text := os.Getenv(name); text != "" {
-		return h.Need(strconv.Atoi(text))(t)
-	}
-	return usual
 }
 
 // within is a context for calls that may take so long.

@@ -55,9 +55,10 @@ func TestRoundsLeaveOutNoCell(t *testing.T) {
 	}
 }
 
+// RUSD_TEST_SIZE sets the number of rounds.
 func TestMatrix(t *testing.T) {
 	t.Parallel()
-	for n := range setting(t, "RUSD_TEST_ROUNDS", 12) {
+	for n := range h.GivenSize(t, h.Size(4, 12)) {
 		r := roundOf(n)
 		t.Run(fmt.Sprintf("%03d_%s", n, r.cell()), func(t *testing.T) { namespace.Run(t, syscall.CLONE_NEWNET, r.play) })
 	}

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"strings"
 	"syscall"
 	"testing"
 )
@@ -36,6 +37,12 @@ func Run(t *testing.T, flags uintptr, test func(t *testing.T)) {
 	if testing.Short() {
 		cmd.Args = append(cmd.Args, "-test.short")
 	}
+	// The child gets the suite's own flags too.
+	flag.Visit(func(given *flag.Flag) {
+		if !strings.HasPrefix(given.Name, "test.") {
+			cmd.Args = append(cmd.Args, "-"+given.Name+"="+given.Value.String())
+		}
+	})
 	cmd.Env = append(os.Environ(), inside+"=1")
 	// The kernel kills the child when the thread that forked it ends.
 	runtime.LockOSThread()

@@ -1,6 +1,6 @@
 // Package neighbours puts a rusd beside members of etcd that it must refuse, or
 // find out, and sends both the requests that they might apply differently. It
-// needs scripts/internal/older-etcd.sh.
+// needs `scripts/tools.sh older-etcd`.
 package neighbours
 
 import (

@@ -18,10 +18,10 @@ import (
 	h "rusd/tests/harness"
 )
 
-// patch skips the test unless scripts/internal/older-etcd.sh has built this version.
+// patch skips the test unless `scripts/tools.sh etcd-patches` has built this version.
 func patch(t *testing.T, version string, flags ...string) h.Options {
 	if _, err := os.Stat(older(version).Bin); err != nil && version != "3.6.5" {
-		t.Skipf("scripts/internal/older-etcd.sh all builds etcd %s", version)
+		t.Skipf("`scripts/tools.sh etcd-patches` builds etcd %s", version)
 	}
 	return h.Options{Bin: older(version).Bin, Flags: flags}
 }

@@ -206,7 +206,7 @@ func TestNamespace(t *testing.T) {
 
 func TestEnvtestRunsOnRusd(t *testing.T) {
 	if testing.Short() {
-		t.Skip("compiles Kubernetes' client; needs scripts/helm.sh tools")
+		t.Skip("compiles Kubernetes' client; needs `scripts/tools.sh helm`")
 	}
 	setup := "go mod init app; go get sigs.k8s.io/controller-runtime@v0.22.1; go mod tidy\n"
 	assets := "KUBEBUILDER_ASSETS=" + filepath.Join(h.Root(), "target/helm/bin")

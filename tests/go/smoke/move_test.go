@@ -1,19 +1,20 @@
 package smoke
 
 import (
-	"os"
+	"flag"
 	"strings"
 	"testing"
 
 	h "rusd/tests/harness"
 )
 
+var otherBuild = flag.String("other-processor", "", "a server that was built for another processor")
+
 func TestADataDirectoryMovesBetweenProcessors(t *testing.T) {
-	other := os.Getenv("RUSD_TEST_OTHER_PROCESSOR")
-	if other == "" {
+	if *otherBuild == "" {
 		t.Skip("needs a build for another processor: run scripts/platforms.sh arm64")
 	}
-	bins := []string{h.SubjectBin(), other}
+	bins := []string{h.SubjectBin(), *otherBuild}
 	for _, engine := range []string{"sled", "redb", "store"} {
 		t.Run(engine, func(t *testing.T) {
 			flags := []string{"--storage-engine=" + engine, "--bcrypt-cost=4"}

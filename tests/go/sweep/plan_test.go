@@ -28,7 +28,7 @@ func parseForm(text string) (form, error) {
 	}
 	size, err := strconv.ParseUint(text, 10, 31)
 	if err != nil {
-		return 0, fmt.Errorf(`RUSD_SWEEP_TRIALS is %q: give a number, "chosen" or "all"`, text)
+		return 0, fmt.Errorf(`-trials is %q: give a number, "chosen" or "all"`, text)
 	}
 	return form(size), nil
 }

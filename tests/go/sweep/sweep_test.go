@@ -3,17 +3,17 @@
 // The program may exit with an error. It must not serve without an acknowledged write, report a false success, take
 // the error for damage, or hang. A second attempt without the fault must work.
 //
-//	RUSD_SWEEP_SCENARIOS=REGEXP   only these scenarios
-//	RUSD_SWEEP_FAULTS=REGEXP      only these faults, as in "EIO pread data/member/wal/.* #3$"
-//	RUSD_SWEEP_TRIALS=N           the size of the sample for each scenario and engine, or "chosen", or "all"
+//	-scenarios=REGEXP   only these scenarios
+//	-faults=REGEXP      only these faults, as in "EIO pread data/member/wal/.* #3$"
+//	-trials=N           the size of the sample for each scenario and engine, or "chosen", or "all"
 //
 // With a sample of 0, each scenario also logs the sizes of those two forms.
 package sweep
 
 import (
 	"cmp"
+	"flag"
 	"fmt"
-	"os"
 	"regexp"
 	"runtime"
 	"slices"
@@ -29,6 +29,12 @@ import (
 	"rusd/tests/namespace"
 )
 
+var (
+	scenarioPattern = flag.String("scenarios", "", "a regular expression that selects the scenarios")
+	faultPattern    = flag.String("faults", "", "a regular expression that selects the faults")
+	givenForm       = flag.String("trials", "", `the size of the sample, or "chosen", or "all"; the default is 20, and 2 with -short`)
+)
+
 var engines = []string{"store", "redb", "sled"}
 
 func TestStore(t *testing.T) { sweepEngine(t, "store") }
@@ -37,17 +43,17 @@ func TestSled(t *testing.T)  { sweepEngine(t, "sled") }
 
 func sweepEngine(t *testing.T, engine string) {
 	namespace.Run(t, 0, func(t *testing.T) {
-		form := h.Need(parseForm(cmp.Or(os.Getenv("RUSD_SWEEP_TRIALS"), h.Size("2", "20"))))(t)
+		form := h.Need(parseForm(cmp.Or(*givenForm, h.Size("2", "20"))))(t)
 		var tried, injected atomic.Int64
 		var running sync.WaitGroup
 		places := make(chan struct{}, scenariosAtOnce(engine, form))
 		for i, s := range scenarios {
 			// A short run shares the scenarios among the engines, and leaves out those of single features.
 			isShort := s.files == "" && (engine == engines[i%len(engines)] || strings.HasPrefix(s.always, engine))
-			if testing.Short() && !isShort || slices.Contains(s.except, engine) || !matches(os.Getenv("RUSD_SWEEP_SCENARIOS"), s.name) {
+			if testing.Short() && !isShort || slices.Contains(s.except, engine) || !matches(*scenarioPattern, s.name) {
 				continue
 			}
-			w := sweep{plan: plan{s, engine, form, os.Getenv("RUSD_SWEEP_FAULTS")}}
+			w := sweep{plan: plan{s, engine, form, *faultPattern}}
 			places <- struct{}{}
 			running.Go(func() {
 				defer func() { <-places }()

@@ -4,7 +4,7 @@
 
 use rusd_simulation::{Tracing, explore, has_a_fragile_quorum, has_many_changes, run};
 
-/// Few, as most cores are not optimised here: `scripts/simulate.sh` runs thousands.
+/// Few, as most cores are not optimised here: the program of this crate runs thousands.
 const SEEDS: u64 = 200;
 
 /// Each of these happens many times in so many seeds.
