@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Lints shell (shellcheck), Python (ruff) and JavaScript (eslint). Type-checks Python (mypy) and JavaScript (tsc) that
 # is not a test. A tool is installed, under target/lint, only if there is a file for it.
+#
+#   scripts/lint.sh [FILE...]    all files, or these, relative to the root of the repository
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 # These files are older than the linters. Do not add to the list.
 exempt=(
-    packaging/debian/postinst packaging/rootfs.sh tests/kubernetes/testdata/docker
-    scripts/protoc scripts/{bench-cluster,bench,check-packaging,clients,deny,go-tools,k8s,mixed,internal/older-etcd}.sh
-    scripts/{round-trips,simulate,soak,store-soak,vendor}.sh scripts/contract-ids.py
+    packaging/debian/postinst tests/kubernetes/testdata/docker scripts/protoc
     tests/go/clients/testdata/{over_gateway.py,over_grpc.py,with_password.js}
 )
 for file in "${exempt[@]}"; do
@@ -17,7 +17,9 @@ done
 tools=$PWD/target/lint
 
 shell=() python=() python_source=() javascript=() javascript_source=()
-if [[ -e .git ]]; then
+if (($#)); then
+    listed=$(printf '%s\n' "$@")
+elif [[ -e .git ]]; then
     listed="$(git -c core.quotePath=false ls-files --cached --others --exclude-standard)"
 else
     # An export has no index. These are the directories that .gitignore names.
@@ -58,7 +60,7 @@ if ((${#shell[@]})); then
     check shellcheck ${#shell[@]} "$tools/bin/shellcheck" --external-sources "${shell[@]}"
 fi
 if ((${#python[@]})); then
-    pip_install ruff==0.17.8
+    pip_install ruff==0.17.9
     check ruff ${#python[@]} "$tools/bin/ruff" check --no-cache --target-version py315 "${python[@]}"
 fi
 if ((${#python_source[@]})); then
@@ -67,7 +69,7 @@ if ((${#python_source[@]})); then
         --cache-dir "$tools/mypy" "${python_source[@]}"
 fi
 if ((${#javascript[@]})); then
-    npm_install eslint@10.17.0 @eslint/js@10.0.1 globals@17.16.0
+    npm_install eslint@10.18.0 @eslint/js@10.0.1 globals@17.16.0
     # Beside node_modules, where its imports resolve.
     cat >"$tools/eslint.config.mjs" <<'CONFIG'
 import js from "@eslint/js";
