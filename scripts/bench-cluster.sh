@@ -23,7 +23,7 @@ cd "$(dirname "$0")/.."
 
 RUSD_BIN="${RUSD_BIN:-$(scripts/dist.sh)/rusd}"
 export RUSD_BIN ETCD_BIN="${ETCD_BIN:-$PWD/target/go-bin/etcd}"
-[[ -x "$ETCD_BIN" ]] || scripts/go-tools.sh
+[[ -x "$ETCD_BIN" ]] || scripts/tools.sh etcd
 cd tests/go
 [[ ${1:-} != compare ]] || exec go run ./bench compare-faults "${@:2}"
 # The case leader-lost and -distance need a network of their own, and root. The build may need the host's network.

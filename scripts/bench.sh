@@ -18,37 +18,54 @@
 #   scripts/bench.sh usage           the CPU that counting requests by prefix and client costs (a minute)
 #   scripts/bench.sh proxy           rusd's gRPC proxy beside etcd's, and what each costs a member (five minutes)
 #   scripts/bench.sh -before FILE    another build of rusd beside this one, in the same run
+#   scripts/bench.sh soak            ten minutes of 1000 clients with watches, leases and compactions; fails on a stall,
+#                                    a failed call, a lost event or memory beyond a bound
+#   scripts/bench.sh cost debug      counts the instructions and allocations of a get, a put and a transaction, and fails
+#                                    above tests/request-budget.tsv; needs valgrind
+#                                    `release` checks the build of scripts/dist.sh; -update 'THE REASON' records the counts
 #
 # RUSD_BIN and ETCD_BIN name other binaries, BENCH_DIR where the servers keep their data: it should be on the disk to be
 # measured, not in memory.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+source scripts/internal/programs.sh
 
 args=()
-if [[ "${1:-}" == "--short" ]]; then
+if [[ ${1:-} == --short ]]; then
     shift
-    args=(-rounds 1 -duration 1s -keys 10000 -big-keys 20000 -watchers 100,1000 -shares 0.5)
+    args=(-rounds 1 -duration 1s -keys 10000 -big-keys 20000 -watchers "100,1000" -shares 0.5)
 fi
 
-scripts/go-tools.sh >/dev/null
-if [[ -z "${RUSD_BIN:-}" ]]; then
-    RUSD_BIN=$(scripts/dist.sh)/rusd
-    export RUSD_BIN
-fi
-(cd tests/go && go build -o ../../target/go-bin/bench ./bench)
+check_cost() { # debug or release, flags
+    local make binary
+    case ${1:-} in
+        # Naming a test selects the features that .ci/run builds with.
+        debug) make=(cargo test --workspace --test docs --no-run --locked) binary=target/debug/rusd ;;
+        release) make=(scripts/dist.sh) binary=target/programs/dist/$host_arch/rusd ;;
+        *) echo "usage: $0 cost debug|release [-update REASON]" >&2 && exit 2 ;;
+    esac
+    require valgrind "the Debian package valgrind"
+    if [[ -n ${RUSD_BIN:-} && " $* " == *" -update"* && ! $RUSD_BIN -ef $binary ]]; then
+        echo "-update records $binary, but RUSD_BIN is $RUSD_BIN: unset it" >&2 && exit 2
+    fi
+    if [[ -z ${RUSD_BIN:-} ]]; then
+        PROFILE=dist "${make[@]}"
+        export RUSD_BIN=$PWD/$binary
+    fi
+    exec go -C tests/go run ./bench cost -build "$@"
+}
+[[ ${1:-} != cost ]] || check_cost "${@:2}"
 
-dir="${BENCH_DIR:-target/bench/data}"
+[[ ${1:-} == soak ]] || scripts/tools.sh etcd
+RUSD_BIN=${RUSD_BIN:-$(scripts/dist.sh)/rusd}
+export RUSD_BIN
+bench=target/go-bin/bench dir=${BENCH_DIR:-target/bench/data}
+go -C tests/go build -o "$PWD/$bench" ./bench
 mkdir -p "$dir" target/bench
-if [[ "${1:-}" == backup || "${1:-}" == isolation ]]; then
-    exec target/go-bin/bench "$1" -dir "$dir" "${@:2}"
-fi
-if [[ "${1:-}" == usage || "${1:-}" == proxy || "${1:-}" == rollback ]]; then
-    exec target/go-bin/bench "$1" -dir "$dir" "${@:2}"
-fi
-if [[ "${1:-}" == pods || "${1:-}" == compaction || "${1:-}" == large-host ]]; then
-    TMPDIR=$(realpath "$dir") exec target/go-bin/bench "$@"
-fi
-if [[ "${1:-}" == scale ]]; then
-    exec target/go-bin/bench scale -dir "$dir" -table target/bench/scale.md -chart target/bench/scale.svg "${@:2}"
-fi
-exec target/go-bin/bench compare -dir "$dir" -table target/bench/table.md -chart target/bench/chart.svg "${args[@]}" "$@"
+case ${1:-} in
+    soak) exec $bench "$@" ;;
+    backup | isolation | usage | proxy | rollback) exec $bench "$1" -dir "$dir" "${@:2}" ;;
+    pods | compaction | large-host) TMPDIR=$(realpath "$dir") exec $bench "$@" ;;
+    scale) exec $bench scale -dir "$dir" -table target/bench/scale.md -chart target/bench/scale.svg "${@:2}" ;;
+    *) exec $bench compare -dir "$dir" -table target/bench/table.md -chart target/bench/chart.svg "${args[@]}" "$@" ;;
+esac

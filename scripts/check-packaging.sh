@@ -4,7 +4,7 @@
 # namespaces and on overlays, so nothing is left on the machine. ARTIFACTS names another folder than target/artifacts.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-source scripts/internal/targets.sh
+source scripts/internal/programs.sh
 trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 artifacts=$(realpath -m "${ARTIFACTS:-target/artifacts}")
 
@@ -35,10 +35,10 @@ if [[ $# -eq 0 ]]; then
 
     echo "the chart: installs and serves, with the programs of the image"
     bin=$scratch/amd64/image/rootfs/usr/local/bin
-    scripts/go-tools.sh >/dev/null
+    scripts/tools.sh etcd
     cp "$artifacts"/*.tgz "$scratch/chart.tgz"
-    RUSD_TEST_CHART=$scratch/chart.tgz RUSD_BIN=$bin/rusd ETCDCTL_BIN=$bin/etcdctl \
-        scripts/helm.sh test -short -run TestLostVolumeAndReinstall
+    RUSD_BIN=$bin/rusd ETCDCTL_BIN=$bin/etcdctl \
+        scripts/k8s.sh helm -short -run TestLostVolumeAndReinstall -chart="$scratch/chart.tgz"
     exit
 fi
 [[ $$ -eq 1 ]] || { echo "usage: $0" >&2 && exit 2; }

@@ -6,7 +6,7 @@
 #   scripts/console.sh bench [--keys N] [--seconds N]     time to the first view, CPU cost and size
 #
 # RUSD_BIN names the server (default: target/debug/rusd), and rusdctl is beside it. The tests also need etcd, from
-# scripts/go-tools.sh or ETCD_BIN, openssl, and nginx in /usr/sbin or NGINX_BIN.
+# `scripts/tools.sh etcd` or ETCD_BIN, openssl, and nginx in /usr/sbin or NGINX_BIN.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

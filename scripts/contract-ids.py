@@ -1,55 +1,53 @@
 #!/usr/bin/env python3
-"""Holds the rows of tests/contract-ids.tsv against the tests, and tests/contract-tests.tsv against both.
+"""Fails if a row of tests/contract-ids.tsv that rusd implements has no test.
 
-Fails if a row that rusd keeps has no test, or if contract-tests.tsv is not what it would write now; `--write` writes it.
+    scripts/contract-ids.py [ID...]    with IDs, it prints the tests of those rows instead
 
 A test names a row in its name: in Rust as `fn kv_r03_...` or in the name or a comment line of a golden script, in Go as
 `TestX_KVR03` or in the title of a case (`## KV-R03 ...`) or of a table's row (`"F-01 version"`).
 """
 
-import pathlib
 import re
 import sys
+from collections.abc import Iterable, Iterator
+from pathlib import Path
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parent.parent
 ROWS = ROOT / "tests/contract-ids.tsv"
-INDEX = ROOT / "tests/contract-tests.tsv"
-SKIP = {"target", "vendor", ".git"}
-
-HEAD = """# The tests that check each row of contract-ids.tsv: the id, the test and its file.
-# scripts/contract-ids.py --write generates this file.
-"""
+SKIP = {"target", "vendor", "node_modules", ".git"}
 
 DASHED = re.compile(r"\b[A-Z]{1,2}-[A-Z]?\d\d\b")
 SNAKE = re.compile(r"(?:^|_)([a-z]{1,2})_([a-z]?\d\d)(?=_|$)")
 
+# The ID of a row, the name of a test, and its file.
+type Mention = tuple[str, str, Path]
+
 
 class Row:
-    def __init__(self, line):
+    def __init__(self, line: str) -> None:
         fields = line.split("\t")
         if len(fields) not in (2, 3) or not all(fields):
             sys.exit(f"{ROWS.name}: a row is an id, a sentence and perhaps a reason: {line!r}")
         self.ident, self.sentence = fields[:2]
         self.left_out = fields[2] if len(fields) == 3 else None
         self.section = re.sub(r"-?\d+$", "", self.ident)
-        self.tests = set()
+        self.tests: set[tuple[str, str]] = set()
 
 
-def files(*suffixes):
-    for path in sorted(ROOT.rglob("*")):
-        parts = path.relative_to(ROOT).parts
-        if path.suffix in suffixes and not SKIP.intersection(parts) and path.is_file():
-            yield path
+def files(*suffixes: str) -> Iterator[Path]:
+    for directory, children, names in ROOT.walk():
+        children[:] = set(children) - SKIP
+        yield from (path for name in names if (path := directory / name).suffix in suffixes and path.is_file())
 
 
-def in_rust():
+def in_rust() -> Iterator[Mention]:
     for path in files(".rs"):
         for name in re.findall(r"\bfn\s+(\w+)", path.read_text(errors="replace")):
             for kind, number in SNAKE.findall(name):
                 yield f"{kind}-{number}".upper(), name, path
 
 
-def in_scripts():
+def in_scripts() -> Iterator[Mention]:
     for path in files("", ".txt", ".script"):
         if "scripts" not in path.parts and "cases" not in path.parts:
             continue
@@ -61,7 +59,7 @@ def in_scripts():
                     yield ident, path.name, path
 
 
-def in_go(known):
+def in_go(known: Iterable[str]) -> Iterator[Mention]:
     plain = {ident.replace("-", ""): ident for ident in known}
     for path in files(".go"):
         if not path.name.endswith("_test.go"):
@@ -76,7 +74,7 @@ def in_go(known):
                 yield ident, path.name, path
 
 
-def read_rows():
+def read_rows() -> dict[str, Row]:
     lines = (line for line in ROWS.read_text().splitlines() if line and not line.startswith("#"))
     rows = {row.ident: row for row in map(Row, lines)}
     for found in (in_rust(), in_scripts(), in_go(rows)):
@@ -86,13 +84,15 @@ def read_rows():
     return rows
 
 
-def index(rows):
-    lines = (f"{row.ident}\t{name}\t{path}\n" for row in rows.values() for name, path in sorted(row.tests))
-    return HEAD + "".join(lines)
-
-
-def main():
+def main(idents: list[str]) -> int:
     rows = read_rows()
+    for ident in idents:
+        if ident not in rows:
+            sys.exit(f"{ROWS.name} has no row {ident}")
+        for name, path in sorted(rows[ident].tests):
+            print(ident, name, path, sep="\t")
+    if idents:
+        return 0
     missing = [row.ident for row in rows.values() if not row.left_out and not row.tests]
     for ident in missing:
         print(f"no test names {ident}")
@@ -100,16 +100,10 @@ def main():
     unknown = sorted({row.section for row in rows.values()} - set(sections))
     if unknown:
         sys.exit(f"no section is named for {', '.join(unknown)}")
-    written = index(rows)
-    if sys.argv[1:] == ["--write"]:
-        INDEX.write_text(written)
-    stale = not INDEX.exists() or INDEX.read_text() != written
-    if stale:
-        print(f"tests/{INDEX.name} is stale: run scripts/contract-ids.py --write")
     kept = sum(1 for row in rows.values() if not row.left_out)
     print(f"{kept - len(missing)} of {kept} rows have tests, {len(rows) - kept} are left out with a reason")
-    return 1 if missing or stale else 0
+    return 1 if missing else 0
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(sys.argv[1:]))

@@ -30,7 +30,7 @@ SECOND=forked, it is a second line, because a copy of the member has continued t
 
 With `rollback` as the engine it writes tenant.plan, for tests/go/ctl/rollback_test.go. That needs rusdctl beside RUSD.
 
-It needs GNU tar, fallocate and etcdctl (scripts/go-tools.sh builds it). It listens on PORT and PORT + 1.
+It needs GNU tar, fallocate and etcdctl (`scripts/tools.sh etcd` builds it). It listens on PORT and PORT + 1.
 """
 
 import base64

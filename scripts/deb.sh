@@ -5,7 +5,7 @@
 #   scripts/deb.sh --tool                               only builds cargo-deb, if there is none on the PATH
 set -euo pipefail
 cd "$(dirname "$0")/.."
-source scripts/internal/targets.sh
+source scripts/internal/programs.sh
 
 require cargo "Rust, with rustup"
 require cc "the Debian package build-essential"

@@ -14,8 +14,7 @@
 set -euo pipefail
 profdata=${PROFDATA:+$(realpath -e "$PROFDATA")}
 cd "$(dirname "$0")/.."
-source scripts/internal/targets.sh
-source scripts/internal/sources.sh
+source scripts/internal/programs.sh
 
 arch=${1:-$host_arch} profile=${PROFILE:-dist}
 machine=$(machine_of "$arch")

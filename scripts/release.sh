@@ -5,18 +5,16 @@
 #   scripts/release.sh trial    needs no record, and writes to target/artifacts-trial
 #   scripts/release.sh tools    only installs the tools
 #
-# Every step of scripts/ci-full.sh must have passed on its present sources, and `packaging` on these very programs.
+# Every step of scripts/ci-full.sh must have passed for this version, and `packaging` on these very programs.
 # That record is one of the artifacts.
 #
 # Runs as root on Debian for x86-64, with rustup, Go and micromamba. It needs no container engine. PROFILE and PGO are
 # those of scripts/dist.sh. PROGRAMS_AMD64 and PROGRAMS_ARM64 name directories that dist.sh has built elsewhere.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-source scripts/internal/targets.sh
-source scripts/internal/sources.sh
+source scripts/internal/programs.sh
 umask 022
 
-version=$(grep -m1 -oP '^version = "\K[^"]+' Cargo.toml)
 out=$PWD/target/artifacts work=$PWD/target/artifacts-work tools=$PWD/target/release-tools
 new=$work/artifacts
 export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(programs_time)}
@@ -26,7 +24,7 @@ declare -A programs=([amd64]=${PROGRAMS_AMD64:-} [arm64]=${PROGRAMS_ARM64:-})
 fail() { echo "$1" >&2 && exit 1; }
 
 install_tools() {
-    local debian=(ca-certificates gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user jq skopeo umoci)
+    local debian=(ca-certificates gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user dpkg-dev jq skopeo umoci)
     if ! dpkg --status "${debian[@]}" &>/dev/null; then
         apt-get update -qq
         DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${debian[@]}"
@@ -98,7 +96,6 @@ case ${1:-v$version} in
     "v$version")
         [[ ${PROFILE:-dist} == dist ]] || fail "PROFILE is '$PROFILE': unset it, or run '$0 trial'"
         record=$(scripts/ci-full.sh record) || fail "a release needs a full record: run scripts/ci-full.sh, or '$0 trial'"
-        # The artifacts also have the manual, which no step's hash covers.
         ! has_changes . ':!tests/release-record.tsv' || fail "$PWD has changes: commit them, or run '$0 trial'"
         ;;
     *) fail "usage: $0 [tools|trial|v$version]: '$1' is not the tag of the version in Cargo.toml" ;;
@@ -111,7 +108,7 @@ done
 
 for arch in ${record:+amd64 arm64}; do
     programs[$arch]=${programs[$arch]:-$PWD/target/programs/dist/$arch}
-    [[ -d ${programs[$arch]} && $(grep ^packaging <<<"$record") == *"$(programs_digest "${programs[$arch]}")"* ]] ||
+    [[ -d ${programs[$arch]} && $(grep ^packaging$'\t' <<<"$record" | cut -f5) == *"$(programs_digest "${programs[$arch]}")"* ]] ||
         fail "${programs[$arch]} does not have the programs that were tested: copy those, or run 'scripts/ci-full.sh packaging'"
 done
 
@@ -134,7 +131,7 @@ helm package packaging/helm --destination "$new"
 make_sbom
 cp "$work/licenses.txt" "$new/rusd-$version-licenses.txt"
 if [[ -n $record ]]; then
-    [[ $record == "$(scripts/ci-full.sh record)" ]] || fail "$PWD has changed during the build: run $0 again"
+    [[ $record == "$(scripts/ci-full.sh record 2>/dev/null)" ]] || fail "$PWD has changed during the build: run $0 again"
     echo "$record" >"$new/rusd-$version-tests.txt"
 fi
 (cd "$new" && sha256sum rusd* >SHA256SUMS)

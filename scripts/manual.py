@@ -1,21 +1,82 @@
 #!/usr/bin/env python3
-"""Builds the manual into target/site/book with mdBook, and checks the links of the result.
+"""Generates the parts of the manual that are not written by hand.
 
-The contents are the README's table "Documentation" and the table of docs/dev/README.md. The site has the repository's
+    scripts/manual.py flags [--write]    checks that docs/flags has the current --help of rusdctl and rusdutl
+    scripts/manual.py site               builds target/site/book with mdBook, and checks the links of the result
+
+The programs are those beside $RUSD_BIN, or the debug build.
+
+The site's contents are the README's table "Documentation" and the table of docs/dev/README.md. It has the repository's
 layout, and the files that pages link to. So the same relative links work in both.
 """
 
+import os
 import re
 import shutil
 import subprocess
 import sys
+from collections.abc import Iterator
 from html.parser import HTMLParser
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parent.parent
 SITE = ROOT / "target/site"
 INTERNALS = ROOT / "docs/dev/README.md"
+# These have no arguments to describe.
+TRIVIAL = {"help", "man", "version"}
+ENTRY = re.compile(r"^ {2,6}(\S.*?)(?: {2,}|\n {8,}|$)(.*(?:\n+ {8,}.*)*)", re.MULTILINE)
+
+# A flag, argument or command, and its description.
+Entry = tuple[str, str]
+
+
+def entries(block: str) -> list[Entry]:
+    r"""Reads both of clap's layouts.
+
+    >>> entries("Options:\n  -a, --all  Everything\n      --to <N>\n          The\n          end")
+    [('-a, --all', 'Everything'), ('--to <N>', 'The end')]
+    """
+    return [(name, " ".join(text.split())) for name, text in ENTRY.findall(block)]
+
+
+def paragraphs(programs: Path, command: list[str], inherited: set[Entry]) -> Iterator[str]:
+    """Describes a command and its subcommands, without the flags that a parent has."""
+    # The programs wrap their help to a terminal on any standard stream, or else to COLUMNS.
+    text = subprocess.check_output(
+        [programs / command[0], *command[1:], "--help"],
+        input="", stderr=subprocess.STDOUT, text=True, env={"COLUMNS": "1000"},
+    )
+    yield f"{'#' * len(command)} {' '.join(command)}"
+    children = []
+    for block in re.split(r"\n\n(?=\S)", text.strip()):
+        if block.startswith("Commands:"):
+            children = [name for name, _ in entries(block) if name not in TRIVIAL]
+        elif block.startswith("Usage:"):
+            yield f"```text\n{block.removeprefix('Usage: ')}\n```"
+        elif re.match(r"[\w ]+:\n +[-<\[]", block):
+            own = [entry for entry in entries(block) if entry not in inherited]
+            inherited = inherited | set(own)
+            if own:
+                yield "\n".join(f"- `{name}`: {meaning}".rstrip(": ") for name, meaning in own)
+        else:
+            yield f"```text\n{block}\n```" if "\n  " in block else block
+    for child in children:
+        yield from paragraphs(programs, [*command, child], inherited)
+
+
+def flags(*, write: bool) -> None:
+    programs = Path(os.environ.get("RUSD_BIN", ROOT / "target/debug/rusd")).absolute().parent
+    for tool in ("rusdctl", "rusdutl"):
+        if not (programs / tool).is_file():
+            sys.exit(f"{programs / tool} is missing: run cargo build, or set RUSD_BIN")
+        page = ROOT / "docs/flags" / f"{tool}.md"
+        note = "<!-- Generated from --help by scripts/manual.py. -->\n"
+        text = "\n\n".join([*paragraphs(programs, [tool], set()), note])
+        if write:
+            page.write_text(text, encoding="utf-8")
+        elif not page.is_file() or page.read_text(encoding="utf-8") != text:
+            sys.exit(f"{page} is stale: run scripts/manual.py flags --write")
 
 
 def links(page: Path, text: str) -> list[tuple[str, Path]]:
@@ -81,9 +142,7 @@ def broken_links(book: Path) -> list[str]:
     return sorted(broken)
 
 
-def main() -> None:
-    if sys.argv[1:]:
-        sys.exit(__doc__)
+def site() -> None:
     if not shutil.which("mdbook"):
         sys.exit("mdbook is not on the PATH: install mdBook 0.5, or run .ci/run site")
     stage()
@@ -92,4 +151,12 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    match sys.argv[1:]:
+        case ["flags"]:
+            flags(write=False)
+        case ["flags", "--write"]:
+            flags(write=True)
+        case ["site"]:
+            site()
+        case _:
+            sys.exit(__doc__)
