@@ -85,7 +85,6 @@ const ROOMS: &[Room] = &[
             "bytes",
             "crc32c",
             "flate2",
-            "fs2",
             "futures-util",
             "libc",
             "lz4-sys",
@@ -183,7 +182,6 @@ const ROOMS: &[Room] = &[
             "futures-util",
             "http",
             "http-body-util",
-            "humantime",
             "jiff",
             "md-5",
             "object_store",
@@ -240,7 +238,6 @@ const ROOMS: &[Room] = &[
             "bytes",
             "crc32fast",
             "flume",
-            "fs2",
             "prometheus",
             "lz4",
             "protobuf",
@@ -465,7 +462,7 @@ const ROOMS: &[Room] = &[
     Room {
         name: "rusd-kit",
         ours: &[],
-        foreign: &["goldenscript"],
+        foreign: &["flate2", "goldenscript", "rustix", "tar"],
         ours_for_tests: &[],
     },
     Room {

@@ -1,6 +1,6 @@
 //! Durations in Go's grammar, such as `.5s` and `30m1h`, plus the units `d` and `w`. Spaces may surround a unit.
 //!
-//! The grammar is written out, because etcd accepts forms such as `.5s` that `humantime` and `jiff` refuse.
+//! The grammar is written out, because etcd accepts forms such as `.5s` that `jiff` refuses.
 
 use std::time::Duration;
 

@@ -57,9 +57,11 @@ impl Segment {
 
     /// Copies the torn bytes to a new file. None if the disk has no room for that.
     fn keep_tail(&self, dir: &Path) -> Result<Option<PathBuf>, LogError> {
-        let volume = fs2::statvfs(dir).map_err(LogError::io("measure the free space of", dir))?;
+        let volume = rustix::fs::statvfs(dir)
+            .map_err(std::io::Error::from)
+            .map_err(LogError::io("measure the free space of", dir))?;
         let needed_bytes = self.found.torn_bytes as u64 + SPARE_BYTES;
-        if volume.total_space() > 0 && volume.available_space() < needed_bytes {
+        if volume.f_blocks > 0 && volume.f_bavail.saturating_mul(volume.f_frsize) < needed_bytes {
             return Ok(None);
         }
         let older = copies(dir).map_err(LogError::io("list", dir))?;

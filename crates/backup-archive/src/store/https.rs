@@ -4,6 +4,7 @@
 
 use super::Access;
 use super::transfer::{Contact, Transfer};
+use jiff::{Span, SpanRelativeTo};
 use object_store::client::{HttpClient, HttpConnector};
 use object_store::{ClientConfigKey as Key, ClientOptions};
 use rand::seq::SliceRandom;
@@ -70,8 +71,8 @@ impl Connector {
             .no_zstd()
             .no_deflate();
         for (key, set) in DURATIONS {
-            if let Some(duration) = parsed(options, key, |it| humantime::parse_duration(it).ok())? {
-                builder = set(builder, duration);
+            if let Some(value) = parsed(options, key, duration)? {
+                builder = set(builder, value);
             }
         }
         if let Some(count) = parsed(options, Key::PoolMaxIdlePerHost, |it| it.parse().ok())? {
@@ -134,6 +135,13 @@ fn parsed<T>(options: &ClientOptions, key: Key, parse: fn(&str) -> Option<T>) ->
     options.get_config_value(&key).map(parse).transpose()
 }
 
+/// Reads a duration such as `30s`, `1m 30s` or `1day`.
+fn duration(text: &str) -> Option<Duration> {
+    let span: Span = text.trim().parse().ok()?;
+    let signed = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    signed.try_into().ok()
+}
+
 fn is_on(options: &ClientOptions, key: Key) -> Result<bool> {
     let boolean = |text: &str| match text.to_ascii_lowercase().as_str() {
         "true" | "1" | "yes" | "y" | "on" => Some(true),
@@ -154,5 +162,29 @@ impl Resolve for Shuffled {
             addresses.shuffle(&mut rand::rng());
             Ok(Box::new(addresses.into_iter()) as Addrs)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_are_read_as_object_store_prints_them() {
+        for millis in [0, 500, 1_500, 90_000, 90_061_000] {
+            let expected = Duration::from_millis(millis);
+            let options = ClientOptions::new().with_timeout(expected);
+            let read = parsed(&options, Key::Timeout, duration).ok().flatten();
+            assert_eq!(read, Some(expected));
+        }
+    }
+
+    #[test]
+    fn a_typed_duration_needs_a_unit_and_no_sign() {
+        assert_eq!(duration(" 60 seconds\n"), Some(Duration::from_secs(60)));
+        assert_eq!(duration("1.5m"), Some(Duration::from_secs(90)));
+        for invalid in ["", "30", "-5s", "soon"] {
+            assert_eq!(duration(invalid), None, "{invalid:?}");
+        }
     }
 }

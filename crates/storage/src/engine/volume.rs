@@ -8,6 +8,7 @@
 //!                      floor             nothing more is copied, even on request
 //! ```
 
+use rustix::fs::StatVfs;
 use std::io;
 use std::path::Path;
 
@@ -36,19 +37,17 @@ impl Volume {
 
     /// Measures the file system that has `path`.
     pub fn of(path: &Path) -> io::Result<Self> {
-        let stats = fs2::statvfs(path)?;
-        Ok(match stats.total_space() {
-            0 => Self::UNLIMITED,
-            total_bytes => Self {
-                free_bytes: match may_use_reserved_blocks(path, &stats) {
-                    true => (stats
-                        .free_space()
-                        .saturating_sub(EXT4_KEPT_BLOCKS * stats.allocation_granularity()))
-                    .max(stats.available_space()),
-                    false => stats.available_space(),
-                },
-                total_bytes,
-            },
+        let stats = rustix::fs::statvfs(path)?;
+        if stats.f_blocks == 0 || stats.f_frsize == 0 {
+            return Ok(Self::UNLIMITED);
+        }
+        let free_blocks = match may_use_reserved_blocks(path, &stats) {
+            true => (stats.f_bfree.saturating_sub(EXT4_KEPT_BLOCKS)).max(stats.f_bavail),
+            false => stats.f_bavail,
+        };
+        Ok(Self {
+            free_bytes: free_blocks.saturating_mul(stats.f_frsize),
+            total_bytes: stats.f_blocks.saturating_mul(stats.f_frsize),
         })
     }
 
@@ -120,12 +119,12 @@ impl Volume {
 }
 
 #[cfg(target_os = "linux")]
-fn may_use_reserved_blocks(path: &Path, stats: &fs2::FsStats) -> bool {
-    stats.free_space() > stats.available_space() && super::reserved_blocks::are_usable(path)
+fn may_use_reserved_blocks(path: &Path, stats: &StatVfs) -> bool {
+    stats.f_bfree > stats.f_bavail && super::reserved_blocks::are_usable(path)
 }
 
 #[cfg(not(target_os = "linux"))]
-fn may_use_reserved_blocks(_: &Path, _: &fs2::FsStats) -> bool {
+fn may_use_reserved_blocks(_: &Path, _: &StatVfs) -> bool {
     false
 }
 

@@ -300,7 +300,10 @@ impl Revert {
 
     fn check_space(&self, dir: Dir, needed: u64) -> Result<(), RevertError> {
         let path = self.dir(dir);
-        let available = fs2::available_space(&path).map_err(OfflineError::at(&path))?;
+        let volume = rustix::fs::statvfs(&path)
+            .map_err(std::io::Error::from)
+            .map_err(OfflineError::at(&path))?;
+        let available = volume.f_bavail.saturating_mul(volume.f_frsize);
         match needed <= available {
             true => Ok(()),
             false => Err(RevertError::NoSpace {
