@@ -83,7 +83,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             builder.type_attribute(format!(".rusdpb.{name}"), json)
         })
         .build_client(with_grpc)
-        .build_server(with_grpc)
+        .build_server(false)
         .bytes(".")
         .codec_path("crate::codec::CountingCodec")
         .compile_fds(descriptors)?;

@@ -207,7 +207,7 @@ impl Node {
             Some(joined) => joined.await.map_err(|Dropped| NodeError::Stopped)?,
             None => return Ok(()),
         }
-        tokio::spawn(note_joined(self.context()));
+        rusd_messages::spawn(note_joined(self.context()));
         self.peers.agreement.check().await?;
         if self.compares_at_start {
             rusd_peer::check_data(&self.peers.peers, self.api.context()).await?;

@@ -35,7 +35,7 @@ pub fn count_received(bytes: usize) {
 
 /// prost's codec, with a count.
 #[derive(Debug)]
-pub(crate) struct CountingCodec<T, U>(ProstCodec<T, U>);
+pub struct CountingCodec<T, U>(ProstCodec<T, U>);
 
 impl<T, U> Default for CountingCodec<T, U> {
     fn default() -> Self {
@@ -67,7 +67,7 @@ where
 
 /// Encodes and counts.
 #[derive(Debug)]
-pub(crate) struct CountingEncoder<T>(ProstEncoder<T>);
+pub struct CountingEncoder<T>(ProstEncoder<T>);
 
 impl<T: Message> Encoder for CountingEncoder<T> {
     type Item = T;
@@ -87,7 +87,7 @@ impl<T: Message> Encoder for CountingEncoder<T> {
 
 /// Counts and decodes. The flag says that the message is a transaction.
 #[derive(Debug)]
-pub(crate) struct CountingDecoder<U>(ProstDecoder<U>, bool);
+pub struct CountingDecoder<U>(ProstDecoder<U>, bool);
 
 impl<U: Message + Default> Decoder for CountingDecoder<U> {
     type Item = U;

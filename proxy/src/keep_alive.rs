@@ -76,7 +76,7 @@ impl KeepAlives {
             waiters.push(waiter);
         } else if waiting.len() < RENEWALS_MAX {
             waiting.insert(key.clone(), vec![waiter]);
-            tokio::spawn(self.clone().renew(key));
+            rusd_messages::spawn(self.clone().renew(key));
         }
     }
 

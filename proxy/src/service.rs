@@ -9,6 +9,7 @@ use crate::reply::{self, Reply, Source};
 use crate::watch::Watches;
 use crate::wire::{self, Requests};
 use crate::{Dial, Settings};
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, Response};
@@ -78,43 +79,45 @@ impl Proxy {
             namespace,
             dial_http,
         });
-        tokio::spawn(proxy.cluster.clone().leave_silent_members());
-        tokio::spawn(proxy.clone().sync_endpoints());
-        tokio::spawn(proxy.clone().stay_registered());
-        tokio::spawn(proxy.clone().follow_proxies());
+        rusd_messages::spawn(proxy.cluster.clone().leave_silent_members());
+        rusd_messages::spawn(proxy.clone().sync_endpoints());
+        rusd_messages::spawn(proxy.clone().stay_registered());
+        rusd_messages::spawn(proxy.clone().follow_proxies());
         proxy
     }
 
     /// Answers a gRPC call of the client at `remote`.
-    pub async fn call(
-        &self,
+    pub fn call<'a>(
+        &'a self,
         request: http::Request<Incoming>,
-        remote: &(impl Display + Sync),
-    ) -> Response<Reply> {
-        let (mut head, body) = request.into_parts();
-        let path = head
-            .uri
-            .into_parts()
-            .path_and_query
-            .unwrap_or_else(|| PathAndQuery::from_static("/"));
-        let slot = self.calls.clone().try_acquire_owned().ok();
-        let record = Record::start(
-            path.as_str(),
-            slot,
-            self.settings.logs_calls.then(|| remote.to_string()),
-        );
-        if record.slot.is_none() {
-            return reply::respond(Err(wire::status(EtcdError::TooManyRequests)), record);
-        }
-        for name in &HOP_HEADERS {
-            head.headers.remove(name);
-        }
-        let requests = Requests::new(
-            body,
-            self.settings.send_bytes_max,
-            self.request_memory.clone(),
-        );
-        reply::respond(self.route(path, head.headers, requests).await, record)
+        remote: &'a (dyn Display + Sync),
+    ) -> BoxFuture<'a, Response<Reply>> {
+        Box::pin(async move {
+            let (mut head, body) = request.into_parts();
+            let path = head
+                .uri
+                .into_parts()
+                .path_and_query
+                .unwrap_or_else(|| PathAndQuery::from_static("/"));
+            let slot = self.calls.clone().try_acquire_owned().ok();
+            let record = Record::start(
+                path.as_str(),
+                slot,
+                self.settings.logs_calls.then(|| remote.to_string()),
+            );
+            if record.slot.is_none() {
+                return reply::respond(Err(wire::status(EtcdError::TooManyRequests)), record);
+            }
+            for name in &HOP_HEADERS {
+                head.headers.remove(name);
+            }
+            let requests = Requests::new(
+                body,
+                self.settings.send_bytes_max,
+                self.request_memory.clone(),
+            );
+            reply::respond(self.route(path, head.headers, requests).await, record)
+        })
     }
 
     /// The rare routes are boxed, to keep the future of a forwarded call small.

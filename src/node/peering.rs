@@ -118,9 +118,9 @@ impl Peering {
             .follow_all(ports.membership.1.clone(), store.clone());
         let actor = ports.snapshot.clone();
         let pins = Pins::new(actor.clone(), ports.mvcc.pin.clone(), ports.read.clone());
-        tokio::spawn(snapshot::serve_sends(peers.clone(), pins.clone(), actor));
+        rusd_messages::spawn(snapshot::serve_sends(peers.clone(), pins.clone(), actor));
         let (ask_leader, questions) = Port::to_thread("ask_leader", QUESTIONS_QUEUE);
-        tokio::spawn(rusd_peer::ask_leader(peers.clone(), questions));
+        rusd_messages::spawn(rusd_peer::ask_leader(peers.clone(), questions));
         Self {
             pins,
             receiver: receiver(peers.clone(), engines, store, graph),
@@ -149,7 +149,7 @@ impl Peering {
             api,
             told: Arc::default(),
         };
-        tokio::spawn(server.clone().collect_hashes(self.collections.clone()));
+        rusd_messages::spawn(server.clone().collect_hashes(self.collections.clone()));
         server
     }
 }
@@ -176,7 +176,7 @@ fn supervised_peers(
     let told = is_removed.clone();
     tokio::spawn(async move { removed.await.map(|()| told.send_replace(true)) });
     let polling = rusd_peer::poll_former_peers(shared.clone(), polls, verdicts.clone());
-    tokio::spawn(polling);
+    rusd_messages::spawn(polling);
     let links = PeerLinks {
         outbox: graph.outbox.clone(),
         vetting,
@@ -191,8 +191,8 @@ fn supervised_peers(
         reading: graph.raft_runtime.clone(),
     };
     let peers = Arc::new(Peers::new(shared, links));
-    tokio::spawn(rusd_peer::send_notices(peers.clone(), outgoing));
-    tokio::spawn(graph.ports.lease_times.clone().run(peers.clone()));
+    rusd_messages::spawn(rusd_peer::send_notices(peers.clone(), outgoing));
+    rusd_messages::spawn(graph.ports.lease_times.clone().run(peers.clone()));
     (peers, is_removed)
 }
 

@@ -8,7 +8,7 @@ use rusd_api::{ConnectionTable, Peer};
 use rusd_net::listen::guests::Guests;
 use rusd_net::listen::memory::Memory;
 use rusd_net::listen::reserve::{Probes, Reserve};
-use rusd_net::listen::{self, Placement, Sequel, ServeOptions};
+use rusd_net::listen::{self, MakeService, Placement, Sequel, ServeOptions};
 use rusd_peer::{PeerServer, Tunnels, Upgrading};
 use rusd_rpc::grpc::{self, Grpc, relay::Relay};
 use rusd_rpc::http::{Client, Http};
@@ -131,9 +131,9 @@ impl Server {
             if slot.is_err() || app.grpc.is_none() || *stop.borrow() {
                 return false;
             }
-            tokio::spawn(async move {
+            rusd_messages::spawn(async move {
                 if let Ok(io) = upgrading.await {
-                    listen::serve_one(io, client, app, options, stop).await;
+                    listen::serve_one(io, client, Box::new(app), options, stop).await;
                 }
                 drop(slot);
             });
@@ -160,12 +160,12 @@ impl Server {
             None => Placement::Shared,
         };
         let (make, relay) = (self.apps(grpc, http), self.relay.clone());
-        let app = move |peer: Arc<Peer>| {
+        let app: MakeService = Box::new(move |peer| {
             let (relay, link) = (relay.clone(), OnceLock::new());
-            make(peer, Hop::First { relay, link })
-        };
+            Box::new(make(peer, Hop::First { relay, link }))
+        });
         let (options, stop) = (self.options.clone(), self.stop.subscribe());
-        self.served.spawn(listen::serve_on(
+        self.served.spawn(listen::serve(
             placement,
             Some(reserve),
             listener.socket,
@@ -219,15 +219,17 @@ impl Server {
         // Members say who they are as soon as they are connected, but for those of etcd when they ask something.
         let guests = Guests::new(peer_connection_limit() / 2);
         let tunnels = self.tunnels.clone();
-        let serve = move |peer: Arc<Peer>| PeerApp {
-            tunnels: tunnels.clone(),
-            is_secure: peer.is_secure,
-            peers: peers.clone(),
-            gate: gate.clone(),
-            membership: membership.clone(),
-            guest: Arc::new(guests.enter()),
-        };
-        self.peers.spawn(listen::serve_on(
+        let serve: MakeService = Box::new(move |peer| {
+            Box::new(PeerApp {
+                tunnels: tunnels.clone(),
+                is_secure: peer.is_secure,
+                peers: peers.clone(),
+                gate: gate.clone(),
+                membership: membership.clone(),
+                guest: Arc::new(guests.enter()),
+            })
+        });
+        self.peers.spawn(listen::serve(
             Placement::Eager,
             None,
             listener.socket,

@@ -1,26 +1,22 @@
 //! Dispatches the requests of one connection to gRPC, HTTP or the peer protocol.
 
 use crate::node::{Membership, StartGate};
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Request, Response};
-use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Either};
 use hyper::body::Incoming;
 use rusd_api::ConnectionTable;
 use rusd_messages::Overload;
 use rusd_net::listen::guests::Guest;
 use rusd_net::listen::memory::{Call, Full, Memory, Share};
 use rusd_net::listen::reserve::is_probe;
-use rusd_net::listen::{ConnectionService, Sequel, own_task};
-use rusd_peer::{Arrival, Greeter, PeerBody, PeerServer, Tunnels, not_started, refuse_browser};
+use rusd_net::listen::{Answer, Body, ConnectionService, Sequel, boxed, own_task, ready};
+use rusd_peer::{Arrival, Greeter, PeerServer, Tunnels, not_started, refuse_browser};
 use rusd_proto::EtcdError;
 use rusd_rpc::grpc::{
     self,
     relay::{Link, Relay},
 };
 use rusd_rpc::http::{Client, Http};
-use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -71,12 +67,7 @@ impl App {
     }
 }
 
-type AppBody = Either<grpc::Sent, UnsyncBoxBody<bytes::Bytes, BoxError>>;
-type BoxError = Box<dyn std::error::Error + Send + Sync>;
-
 impl ConnectionService for App {
-    type Body = AppBody;
-
     fn has_short_calls(&self) -> bool {
         self.grpc.is_some()
     }
@@ -100,14 +91,8 @@ impl ConnectionService for App {
             }
         })
     }
-}
 
-impl hyper::service::Service<Request<Incoming>> for App {
-    type Response = Response<AppBody>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
-
-    fn call(&self, mut request: Request<Incoming>) -> Self::Future {
+    fn call(&self, mut request: Request<Incoming>) -> Answer {
         let call = match self.share.call().or_else(|Full| self.probe_call(&request)) {
             Ok(call) => call,
             Err(Full) => {
@@ -115,14 +100,14 @@ impl hyper::service::Service<Request<Incoming>> for App {
                 if let Some(grpc) = self.grpc.as_ref().filter(|_| grpc::is_grpc(&request)) {
                     grpc.count_overload(&request);
                 }
-                return Box::pin(std::future::ready(Ok(too_many_calls(&request))));
+                return ready(too_many_calls(&request));
             }
         };
         match (&self.grpc, &self.http) {
             (Some(grpc), _) if grpc::is_grpc(&request) => match (self.needed_link(), &self.hop) {
-                (Some(link), _) => relay(grpc, link, request, call),
-                (_, Hop::Last) => respond_to_relayed(grpc, request, call),
-                _ => Box::pin(grpc.respond(request, call).map(from_grpc)),
+                (Some(link), _) => grpc.call_relaying(link.clone(), request, call),
+                (_, Hop::Last) => grpc.call_relayed(request, call),
+                _ => grpc.call(request, call),
             },
             (_, Some(http)) => {
                 if let Some(link) = self.needed_link() {
@@ -143,43 +128,9 @@ impl hyper::service::Service<Request<Incoming>> for App {
                     Ok(response.map(boxed))
                 })
             }
-            _ => Box::pin(std::future::ready(Ok(grpc_only()))),
+            _ => ready(grpc_only()),
         }
     }
-}
-
-type Answer = Result<Response<AppBody>, Infallible>;
-
-fn from_grpc(response: Response<grpc::Sent>) -> Answer {
-    Ok(response.map(Either::Left))
-}
-
-// These two keep their large futures out of the stack frame of every other call.
-#[cold]
-fn relay(
-    grpc: &grpc::Connection,
-    link: &Arc<Link>,
-    request: Request<Incoming>,
-    call: Arc<Call>,
-) -> BoxFuture<'static, Answer> {
-    Box::pin(
-        grpc.clone()
-            .relay(link.clone(), request, call)
-            .map(from_grpc),
-    )
-}
-
-#[cold]
-fn respond_to_relayed(
-    grpc: &grpc::Connection,
-    request: Request<Incoming>,
-    call: Arc<Call>,
-) -> BoxFuture<'static, Answer> {
-    Box::pin(
-        grpc.clone()
-            .respond_to_relayed(request, call)
-            .map(from_grpc),
-    )
 }
 
 /// What answers on the connection of another member.
@@ -195,8 +146,6 @@ pub(super) struct PeerApp {
 }
 
 impl ConnectionService for PeerApp {
-    type Body = PeerBody;
-
     fn stalled(&self) -> BoxFuture<'static, &'static str> {
         // What waits for a member is bounded where it waits, and holds up nobody else.
         let leaves = self.guest.leaves();
@@ -205,16 +154,10 @@ impl ConnectionService for PeerApp {
             "too many unidentified peer connections"
         })
     }
-}
 
-impl hyper::service::Service<Request<Incoming>> for PeerApp {
-    type Response = Response<PeerBody>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
-
-    fn call(&self, request: Request<Incoming>) -> Self::Future {
+    fn call(&self, request: Request<Incoming>) -> Answer {
         if let Some(response) = refuse_browser(request.headers()) {
-            return Box::pin(std::future::ready(Ok(response)));
+            return ready(response.map(boxed));
         }
         if let Some(membership) = self
             .membership
@@ -222,16 +165,16 @@ impl hyper::service::Service<Request<Incoming>> for PeerApp {
             .filter(|_| Greeter::serves(&request))
         {
             return Box::pin(async move {
-                Ok(membership
+                let greeted = membership
                     .greeter
-                    .answer(request, |it| membership.exchange(it))
-                    .await)
+                    .answer(request, |it| membership.exchange(it));
+                Ok(greeted.await.map(boxed))
             });
         }
         if self.peers.borrow().is_none()
             && let Some(response) = self.gate.port.receive(request.headers())
         {
-            return Box::pin(std::future::ready(Ok(response)));
+            return ready(response.map(boxed));
         }
         let (mut peers, guest) = (self.peers.clone(), self.guest.clone());
         let (tunnels, is_secure) = (self.tunnels.clone(), self.is_secure);
@@ -245,22 +188,16 @@ impl hyper::service::Service<Request<Incoming>> for PeerApp {
                 running.clone_from(&peers.borrow());
             }
             let Some(peers) = running else {
-                return Ok(not_started());
+                return Ok(not_started().map(boxed));
             };
             let arrival = Arrival {
                 tunnels: tunnels.get().cloned(),
                 is_secure,
                 is_member: &|| guest.stays(),
             };
-            Ok(peers.call(request, arrival).await)
+            Ok(peers.call(request, arrival).await.map(boxed))
         })
     }
-}
-
-fn boxed(
-    body: impl http_body::Body<Data = bytes::Bytes, Error: Into<BoxError>> + Send + 'static,
-) -> AppBody {
-    Either::Right(body.map_err(Into::into).boxed_unsync())
 }
 
 /// hyper adds it for HTTP/1 only, so that gRPC does not pay for it.
@@ -271,7 +208,7 @@ fn add_date<B>(response: &mut Response<B>) {
     }
 }
 
-fn grpc_only() -> Response<AppBody> {
+fn grpc_only() -> Response<Body> {
     plain(
         http::StatusCode::NOT_FOUND,
         "this listener serves gRPC only\n",
@@ -279,7 +216,7 @@ fn grpc_only() -> Response<AppBody> {
 }
 
 /// gRPC and the gateway get the same code as for any other overload.
-fn too_many_calls(request: &Request<Incoming>) -> Response<AppBody> {
+fn too_many_calls(request: &Request<Incoming>) -> Response<Body> {
     if grpc::is_grpc(request) {
         return grpc::too_many_requests().map(boxed);
     }
@@ -289,7 +226,7 @@ fn too_many_calls(request: &Request<Incoming>) -> Response<AppBody> {
     plain(http::StatusCode::SERVICE_UNAVAILABLE, "too many requests\n")
 }
 
-fn plain(status: http::StatusCode, text: &'static str) -> Response<AppBody> {
+fn plain(status: http::StatusCode, text: &'static str) -> Response<Body> {
     let body = http_body_util::Full::new(bytes::Bytes::from_static(text.as_bytes()));
     let mut response = Response::new(boxed(body));
     *response.status_mut() = status;

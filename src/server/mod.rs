@@ -190,7 +190,7 @@ async fn serve(
     rusd_process::storage_is_open();
     node.api().set_connections(server.table.clone());
     insight::start(&node, setup)?;
-    tokio::spawn(operations.follow_hangups(node.tuner()));
+    rusd_messages::spawn(operations.follow_hangups(node.tuner()));
     // Others may have to be heard before this member has joined them.
     server.serve_peers(node.peers());
     end.removed = node.removed();

@@ -66,7 +66,7 @@ const BORDERS: &[Border] = &[
         name: "tonic",
         outside: ALL,
         home: &[
-            "server/rpc/src/grpc/", "src/server/dispatch.rs", "proto/src/lib.rs", "proto/src/codec.rs",
+            "server/rpc/src/grpc/", "server/net/src/listen/service.rs", "proto/src/lib.rs", "proto/src/codec.rs",
             "server/net/src/client.rs", "server/net/src/discovery/service.rs", "server/peer/src/visit.rs",
         ],
         why: "gRPC is one transport",

@@ -257,6 +257,7 @@ const FORBIDDEN_ANYWHERE: &[(&str, &str)] = &[
     ("fs::File", "files"),
     ("fs::read", "files"),
     ("thread::spawn", "threads"),
+    ("rusd_messages::spawn", "tasks"),
     ("thread::sleep", "threads"),
     ("env::var", "the environment"),
     ("include", "another file"),

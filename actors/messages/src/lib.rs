@@ -75,5 +75,6 @@ pub use transport::pipeline::{Pipeline, Pipelines};
 pub use transport::port::{Delivery, Port, Refused};
 pub use transport::probe::Probe;
 pub use transport::reply::{Dropped, Pending, Reply, Turn};
+pub use transport::task::spawn;
 pub use transport::ticker;
 pub use transport::yielding::yield_to_runtime;

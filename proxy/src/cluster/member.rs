@@ -135,7 +135,7 @@ impl Member {
         {
             lane.is_dialing = true;
             self.dialer.count(|it| it.dialing(&self.url));
-            tokio::spawn(self.clone().connect(index));
+            rusd_messages::spawn(self.clone().connect(index));
         }
         found
     }
@@ -274,7 +274,7 @@ impl Member {
             cluster_id: OnceLock::new(),
             is_closed: AtomicBool::new(false),
             is_heard: AtomicBool::new(false),
-            driver: tokio::spawn(drive(
+            driver: rusd_messages::spawn(drive(
                 driver,
                 pinger,
                 self.dialer.clone(),

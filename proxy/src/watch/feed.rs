@@ -85,7 +85,7 @@ impl Running {
             progress: Notify::new(),
             history: watch::Sender::new(None),
         });
-        let task = tokio::spawn(follow::run(feed.clone(), upstream.take())).abort_handle();
+        let task = rusd_messages::spawn(follow::run(feed.clone(), upstream.take())).abort_handle();
         let running = Arc::new(Self {
             feed,
             task,

@@ -225,7 +225,7 @@ impl Watches {
         let (requests, outbox) = mpsc::unbounded_channel();
         let stream = Arc::new(Mutex::new(State::new(self.next_id(), requests)));
         let (this, weak) = (self.clone(), Arc::downgrade(&stream));
-        tokio::spawn(async move {
+        rusd_messages::spawn(async move {
             let failure = this.run(&caller, &weak, outbox).await.err();
             let mut shared = this.streams.lock();
             if shared.get(&caller).is_some_and(|it| it.ptr_eq(&weak)) {

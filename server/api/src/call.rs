@@ -12,19 +12,21 @@ use super::observe::usage::StreamMeter;
 use super::rpcs::Rpc;
 use super::timeouts::until;
 use futures_core::Stream;
+use futures_util::FutureExt;
 use prost::Message;
 use rusd_proto::{Code, EtcdError};
+use std::any::Any;
 use std::pin::{Pin, pin};
 use std::task::{Context as TaskContext, Poll, ready};
 use std::time::{Duration, Instant};
 
 /// A response whose size is known.
-pub(crate) trait Encoded {
+pub(crate) trait Encoded: Any {
     /// Its size on the wire.
     fn encoded_bytes(&self) -> usize;
 }
 
-impl<M: Message> Encoded for M {
+impl<M: Message + 'static> Encoded for M {
     fn encoded_bytes(&self) -> usize {
         self.encoded_len()
     }
@@ -34,7 +36,9 @@ impl Api {
     /// Answers a call with one request and one response. `asked` is what the log shows of it if it is slow.
     ///
     /// A frequent call pins `answer` first. Passed by value, it is held twice in a future that is copied for each call.
-    pub(super) async fn unary<T: Encoded + 'static>(
+    ///
+    /// This is compiled for each call, so all that does not depend on the types is in functions that are not generic.
+    pub(super) async fn unary<T: Encoded>(
         &self,
         rpc: Rpc,
         caller: &Caller,
@@ -42,31 +46,17 @@ impl Api {
         answer: impl Future<Output = Result<T, EtcdError>>,
     ) -> Result<T, EtcdError> {
         let _open = self.count_unary_call();
-        let counters = RpcCounters::of(rpc);
-        counters.start(&caller.api_version);
-        let mut call = Call {
-            api: self,
-            rpc,
-            counters,
-            caller,
-            asked,
-            started: Instant::now(),
-            slow_after: self.context().limits.tunable.load().warning_unary_request,
-            ended: false,
-        };
+        let mut call = Call::start(self, rpc, caller, &asked);
         let mut observed = Observed::new(self.context(), caller);
-        let admitted = match observed.begin(rpc, &call.asked) {
-            Ok(()) => self.lets_in(rpc, caller).await,
-            refused => refused,
-        };
-        let answer = match admitted {
+        let answer = match self.lets_in(rpc, caller, &asked, &mut observed).await {
             Err(error) => Err(error),
             Ok(()) => until(|| caller.deadline, pin!(answer))
                 .await
                 .unwrap_or(Err(EtcdError::DeadlineExceeded)),
         };
-        call.end(&answer);
-        observed.end(answer.as_ref());
+        let outcome = answer.as_ref().map(|it| it as &dyn Encoded);
+        call.end(outcome);
+        observed.end(outcome.map(|it| it as &dyn Any));
         answer
     }
 
@@ -92,22 +82,13 @@ impl Api {
         counters.start(&caller.api_version);
         let started = Instant::now();
         let mut observed = Observed::new(self.context(), caller);
-        let admitted = match observed.begin(rpc, &asked) {
-            Ok(()) => self.lets_in(rpc, caller).await,
-            refused => refused,
-        };
-        let opened = match admitted {
+        let opened = match self.lets_in(rpc, caller, &asked, &mut observed).await {
             Ok(()) => open.await,
             Err(error) => Err(error),
         };
-        observed.end(opened.as_ref().map(|_| &()));
-        let outcome = opened.as_ref().map(|_| None::<&()>);
-        self.count_call(
-            caller,
-            (started, Duration::ZERO),
-            || asked.size_bytes(),
-            outcome,
-        );
+        observed.end(opened.as_ref().map(|_| &() as &dyn Any));
+        let outcome = opened.as_ref().map(|_| None);
+        self.count_call(caller, (started, Duration::ZERO), &asked, outcome);
         match opened {
             Ok(stream) => Ok(Answers {
                 stream,
@@ -123,9 +104,20 @@ impl Api {
         }
     }
 
-    async fn lets_in(&self, rpc: Rpc, caller: &Caller) -> Result<(), EtcdError> {
+    /// Begins the call's audit record and trace, and checks what every call must meet.
+    async fn lets_in(
+        &self,
+        rpc: Rpc,
+        caller: &Caller,
+        asked: &dyn Asked,
+        observed: &mut Observed<'_>,
+    ) -> Result<(), EtcdError> {
+        observed.begin(rpc, asked)?;
         if caller.requires_leader && self.context.status.raft.leader().is_none() {
-            Box::pin(Consensus::of(&self.context).await_election(caller.deadline)).await;
+            Consensus::of(&self.context)
+                .await_election(caller.deadline)
+                .boxed()
+                .await;
         }
         self.meets_needs(rpc, caller)?;
         Authorizer::of(&self.context)

@@ -21,8 +21,8 @@ use rusd_messages::watch::{
     CloseStream, FromStream, OpenStream, SinkLimits, SinkReady, WakeStreams,
 };
 use rusd_messages::{
-    Clock, ClusterId, Delivery, Index, LeaseId, MemberId, MemberStatus, MemoryBudget, Pending,
-    Port, Proposer, Published, Refused, Renewer, Reply, fatal,
+    Clock, ClusterId, Delivery, Dropped, Index, LeaseId, MemberId, MemberStatus, MemoryBudget,
+    Pending, Port, Proposer, Published, Refused, Renewer, Reply, fatal,
 };
 use rusd_proto::EtcdError;
 use rusd_proto::conf_change::Change;
@@ -340,7 +340,7 @@ pub(super) async fn query<M: Send + 'static, T>(
     message: impl FnOnce(Reply<T>) -> M,
 ) -> Result<T, EtcdError> {
     let (reply, pending) = Reply::channel();
-    port.send(message(reply)).await.map_err(refused)?;
+    port.send(message(reply)).await.map_err(stopped)?;
     unfailing(pending).await
 }
 
@@ -352,8 +352,13 @@ pub(super) async fn query_for<M: Send + 'static, T>(
 ) -> Result<T, EtcdError> {
     let (reply, pending) = Reply::channel();
     let sent = port.send_for(key.client.0, key.connection.0, message(reply));
-    sent.await.map_err(refused)?;
+    sent.await.map_err(stopped)?;
     unfailing(pending).await
+}
+
+/// The error for a message that waited at the port of an actor that has stopped.
+pub(super) fn stopped(_: Dropped) -> EtcdError {
+    EtcdError::Stopped
 }
 
 /// The error for a message that an actor's port did not take.

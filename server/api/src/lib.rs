@@ -58,6 +58,7 @@ pub mod context;
 pub mod dial;
 mod draining;
 mod leader;
+pub mod marshalled;
 pub mod observe;
 pub mod own;
 mod part;

@@ -13,54 +13,41 @@ use std::fmt::Debug;
 #[macro_export]
 macro_rules! own_rpcs {
     ($with:ident) => { $with! {
-        Backup = "rusdpb.Backup", backup_server::BackupServer {
-            BackupNow = "Now", "backup/now", now as backup_now: BackupNowRequest -> BackupNowResponse;
+        Backup = "rusdpb.Backup" {
+            BackupNow = "Now", "backup/now", backup_now;
         }
-        Diagnosis = "rusdpb.Diagnosis", diagnosis_server::DiagnosisServer {
-            DiagnosisExamine = "Examine", "diagnosis/examine",
-                examine as diagnosis_examine: ExamineRequest -> ExamineResponse;
+        Diagnosis = "rusdpb.Diagnosis" {
+            DiagnosisExamine = "Examine", "diagnosis/examine", diagnosis_examine;
         }
-        History = "rusdpb.History", history_server::HistoryServer {
-            HistoryQuotaSet = "QuotaSet", "history/quota/set",
-                quota_set as history_quota_set: HistoryQuotaSetRequest -> QuotaSetResponse;
-            HistoryQuotaList = "QuotaList", "history/quota/list",
-                quota_list as history_quota_list: QuotaListRequest -> HistoryQuotaListResponse;
+        History = "rusdpb.History" {
+            HistoryQuotaSet = "QuotaSet", "history/quota/set", history_quota_set;
+            HistoryQuotaList = "QuotaList", "history/quota/list", history_quota_list;
         }
-        Insight = "rusdpb.Insight", insight_server::InsightServer {
-            InsightMetrics = "Metrics", "insight/metrics",
-                metrics as insight_metrics: MetricsRequest -> MetricsResponse;
-            InsightDoctor = "Doctor", "insight/doctor", doctor as insight_doctor: DoctorRequest -> DoctorResponse;
+        Insight = "rusdpb.Insight" {
+            InsightMetrics = "Metrics", "insight/metrics", insight_metrics;
+            InsightDoctor = "Doctor", "insight/doctor", insight_doctor;
         }
-        Membership = "rusdpb.Membership", membership_server::MembershipServer {
-            MembershipResize = "Resize", "membership/resize",
-                resize as membership_resize: ResizeRequest -> ResizeResponse;
-            MembershipStatus = "Status", "membership/status",
-                status as membership_status: MembershipStatusRequest -> MembershipStatus;
+        Membership = "rusdpb.Membership" {
+            MembershipResize = "Resize", "membership/resize", membership_resize;
+            MembershipStatus = "Status", "membership/status", membership_status;
         }
-        Policy = "rusdpb.Policy", policy_server::PolicyServer {
-            QuotaSet = "QuotaSet", "policy/quota/set", quota_set as quota_set: QuotaSetRequest -> QuotaSetResponse;
-            QuotaList = "QuotaList", "policy/quota/list",
-                quota_list as quota_list: QuotaListRequest -> QuotaListResponse;
-            QuotaDelete = "QuotaDelete", "policy/quota/delete",
-                quota_delete as quota_delete: QuotaDeleteRequest -> QuotaDeleteResponse;
-            LimitSet = "LimitSet", "policy/limit/set", limit_set as limit_set: LimitSetRequest -> LimitSetResponse;
-            LimitList = "LimitList", "policy/limit/list",
-                limit_list as limit_list: LimitListRequest -> LimitListResponse;
-            LimitDelete = "LimitDelete", "policy/limit/delete",
-                limit_delete as limit_delete: LimitDeleteRequest -> LimitDeleteResponse;
+        Policy = "rusdpb.Policy" {
+            QuotaSet = "QuotaSet", "policy/quota/set", quota_set;
+            QuotaList = "QuotaList", "policy/quota/list", quota_list;
+            QuotaDelete = "QuotaDelete", "policy/quota/delete", quota_delete;
+            LimitSet = "LimitSet", "policy/limit/set", limit_set;
+            LimitList = "LimitList", "policy/limit/list", limit_list;
+            LimitDelete = "LimitDelete", "policy/limit/delete", limit_delete;
         }
-        Session = "rusdpb.Session", session_server::SessionServer {
-            SessionEnd = "End", "session/end", end as session_end: SessionEndRequest -> SessionEndResponse;
+        Session = "rusdpb.Session" {
+            SessionEnd = "End", "session/end", session_end;
         }
-        Usage = "rusdpb.Usage", usage_server::UsageServer {
-            UsageSizes = "Sizes", "usage/sizes", sizes as usage_sizes: SizesRequest -> SizesResponse;
-            UsageActivity = "Activity", "usage/activity",
-                activity as usage_activity: ActivityRequest -> ActivityResponse;
-            UsageClients = "Clients", "usage/clients", clients as usage_clients: ClientsRequest -> ClientsResponse;
-            UsageConnections = "Connections", "usage/connections",
-                connections as usage_connections: ConnectionsRequest -> ConnectionsResponse;
-            UsageDisconnect = "Disconnect", "usage/disconnect",
-                disconnect as usage_disconnect: DisconnectRequest -> DisconnectResponse;
+        Usage = "rusdpb.Usage" {
+            UsageSizes = "Sizes", "usage/sizes", usage_sizes;
+            UsageActivity = "Activity", "usage/activity", usage_activity;
+            UsageClients = "Clients", "usage/clients", usage_clients;
+            UsageConnections = "Connections", "usage/connections", usage_connections;
+            UsageDisconnect = "Disconnect", "usage/disconnect", usage_disconnect;
         }
     } };
 }

@@ -214,6 +214,6 @@ impl Api {
     pub fn audit_denial(&self, rpc: Rpc, caller: &Caller, denial: &EtcdError) {
         let mut observed = Observed::new(&self.context, caller);
         let _denied_anyway = observed.begin(rpc, &());
-        observed.end(Err::<&(), _>(denial));
+        observed.end(Err(denial));
     }
 }

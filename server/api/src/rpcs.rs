@@ -1,6 +1,7 @@
 //! The calls of etcd, under its names, and those of [`own`](crate::own).
 //! Metrics, logs and transports all name a call by its [`Rpc`].
 
+use crate::marshalled::{Handler, handler};
 use crate::own::own_rpcs;
 
 /// How a call streams.
@@ -34,7 +35,7 @@ impl CallType {
 }
 
 macro_rules! rpcs {
-    ($($service:ident = $full_name:literal { $($rpc:ident = $name:literal $kind:ident;)* })*) => {
+    ($($service:ident = $full_name:literal { $($rpc:ident = $name:literal $kind:ident $(by $function:ident)?;)* })*) => {
         /// A gRPC service.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[allow(missing_docs)] // Each is the service of its name.
@@ -99,6 +100,14 @@ macro_rules! rpcs {
                 }
             }
 
+            /// What answers it, for any transport. Streams have none, and neither have the four calls on keys: a
+            /// transport reserves memory for their responses, and so must read their requests.
+            pub fn handler(self) -> Option<Handler> {
+                match self {
+                    $($(Self::$rpc => None$(.or(Some(handler!($function))))?,)*)*
+                }
+            }
+
             /// How it streams.
             pub fn kind(self) -> CallType {
                 match self {
@@ -110,14 +119,13 @@ macro_rules! rpcs {
 }
 
 macro_rules! with_those_of_etcd {
-    ($($service:ident = $full_name:literal, $module:ident::$server:ident {
-        $($rpc:ident = $name:literal, $route:literal,
-            $method:ident as $function:ident: $request:ident -> $response:ident;)*
+    ($($service:ident = $full_name:literal {
+        $($rpc:ident = $name:literal, $route:literal, $function:ident;)*
     })*) => {
         rpcs! {
             Health = "grpc.health.v1.Health" {
-                HealthCheck = "Check" Unary;
-                HealthList = "List" Unary;
+                HealthCheck = "Check" Unary by health_check;
+                HealthList = "List" Unary by health_list;
                 HealthWatch = "Watch" ServerStream;
             }
             Kv = "etcdserverpb.KV" {
@@ -126,66 +134,66 @@ macro_rules! with_those_of_etcd {
                 Put = "Put" Unary;
                 DeleteRange = "DeleteRange" Unary;
                 Txn = "Txn" Unary;
-                Compact = "Compact" Unary;
+                Compact = "Compact" Unary by compact;
             }
             Watch = "etcdserverpb.Watch" {
                 Watch = "Watch" BidiStream;
             }
             Lease = "etcdserverpb.Lease" {
-                LeaseGrant = "LeaseGrant" Unary;
-                LeaseRevoke = "LeaseRevoke" Unary;
+                LeaseGrant = "LeaseGrant" Unary by lease_grant;
+                LeaseRevoke = "LeaseRevoke" Unary by lease_revoke;
                 LeaseKeepAlive = "LeaseKeepAlive" BidiStream;
-                LeaseTimeToLive = "LeaseTimeToLive" Unary;
-                LeaseLeases = "LeaseLeases" Unary;
+                LeaseTimeToLive = "LeaseTimeToLive" Unary by lease_time_to_live;
+                LeaseLeases = "LeaseLeases" Unary by lease_leases;
             }
             Cluster = "etcdserverpb.Cluster" {
-                MemberAdd = "MemberAdd" Unary;
-                MemberRemove = "MemberRemove" Unary;
-                MemberUpdate = "MemberUpdate" Unary;
-                MemberList = "MemberList" Unary;
-                MemberPromote = "MemberPromote" Unary;
+                MemberAdd = "MemberAdd" Unary by member_add;
+                MemberRemove = "MemberRemove" Unary by member_remove;
+                MemberUpdate = "MemberUpdate" Unary by member_update;
+                MemberList = "MemberList" Unary by member_list;
+                MemberPromote = "MemberPromote" Unary by member_promote;
             }
             Maintenance = "etcdserverpb.Maintenance" {
-                Alarm = "Alarm" Unary;
-                Status = "Status" Unary;
-                Defragment = "Defragment" Unary;
-                Hash = "Hash" Unary;
-                HashKv = "HashKV" Unary;
+                Alarm = "Alarm" Unary by alarm;
+                Status = "Status" Unary by status;
+                Defragment = "Defragment" Unary by defragment;
+                Hash = "Hash" Unary by hash;
+                HashKv = "HashKV" Unary by hash_kv;
                 Snapshot = "Snapshot" ServerStream;
-                MoveLeader = "MoveLeader" Unary;
-                Downgrade = "Downgrade" Unary;
+                MoveLeader = "MoveLeader" Unary by move_leader;
+                Downgrade = "Downgrade" Unary by downgrade;
             }
             Auth = "etcdserverpb.Auth" {
-                AuthEnable = "AuthEnable" Unary;
-                AuthDisable = "AuthDisable" Unary;
-                AuthStatus = "AuthStatus" Unary;
-                Authenticate = "Authenticate" Unary;
-                UserAdd = "UserAdd" Unary;
-                UserGet = "UserGet" Unary;
-                UserList = "UserList" Unary;
-                UserDelete = "UserDelete" Unary;
-                UserChangePassword = "UserChangePassword" Unary;
-                UserGrantRole = "UserGrantRole" Unary;
-                UserRevokeRole = "UserRevokeRole" Unary;
-                RoleAdd = "RoleAdd" Unary;
-                RoleGet = "RoleGet" Unary;
-                RoleList = "RoleList" Unary;
-                RoleDelete = "RoleDelete" Unary;
-                RoleGrantPermission = "RoleGrantPermission" Unary;
-                RoleRevokePermission = "RoleRevokePermission" Unary;
+                AuthEnable = "AuthEnable" Unary by auth_enable;
+                AuthDisable = "AuthDisable" Unary by auth_disable;
+                AuthStatus = "AuthStatus" Unary by auth_status;
+                Authenticate = "Authenticate" Unary by authenticate;
+                UserAdd = "UserAdd" Unary by user_add;
+                UserGet = "UserGet" Unary by user_get;
+                UserList = "UserList" Unary by user_list;
+                UserDelete = "UserDelete" Unary by user_delete;
+                UserChangePassword = "UserChangePassword" Unary by user_change_password;
+                UserGrantRole = "UserGrantRole" Unary by user_grant_role;
+                UserRevokeRole = "UserRevokeRole" Unary by user_revoke_role;
+                RoleAdd = "RoleAdd" Unary by role_add;
+                RoleGet = "RoleGet" Unary by role_get;
+                RoleList = "RoleList" Unary by role_list;
+                RoleDelete = "RoleDelete" Unary by role_delete;
+                RoleGrantPermission = "RoleGrantPermission" Unary by role_grant_permission;
+                RoleRevokePermission = "RoleRevokePermission" Unary by role_revoke_permission;
             }
             Lock = "v3lockpb.Lock" {
-                Lock = "Lock" Unary;
-                Unlock = "Unlock" Unary;
+                Lock = "Lock" Unary by lock;
+                Unlock = "Unlock" Unary by unlock;
             }
             Election = "v3electionpb.Election" {
-                Campaign = "Campaign" Unary;
-                Proclaim = "Proclaim" Unary;
-                Leader = "Leader" Unary;
+                Campaign = "Campaign" Unary by campaign;
+                Proclaim = "Proclaim" Unary by proclaim;
+                Leader = "Leader" Unary by leader;
                 Observe = "Observe" ServerStream;
-                Resign = "Resign" Unary;
+                Resign = "Resign" Unary by resign;
             }
-            $($service = $full_name { $($rpc = $name Unary;)* })*
+            $($service = $full_name { $($rpc = $name Unary by $function;)* })*
         }
 
         impl Rpc {
@@ -209,6 +217,15 @@ impl Rpc {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_unary_call_has_a_handler_but_those_on_keys() {
+        for rpc in Rpc::ALL {
+            let is_on_keys = matches!(rpc, Rpc::Range | Rpc::Put | Rpc::DeleteRange | Rpc::Txn);
+            let needs_one = rpc.kind() == CallType::Unary && !is_on_keys;
+            assert_eq!(rpc.handler().is_some(), needs_one, "{rpc:?}");
+        }
+    }
 
     #[test]
     fn every_call_is_found_by_its_path() {

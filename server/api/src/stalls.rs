@@ -109,7 +109,7 @@ impl Stalls {
             machine_ticked,
         };
         LazyLock::force(&STALL_SECONDS);
-        let reporter = tokio::spawn(report(watched.clone())).abort_handle();
+        let reporter = rusd_messages::spawn(report(watched.clone())).abort_handle();
         Self { watched, reporter }
     }
 

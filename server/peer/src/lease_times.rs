@@ -48,7 +48,7 @@ impl LeaseTimesLink {
 
     /// Sends times until the lease timer has stopped.
     pub async fn run(self, peers: Arc<Peers>) {
-        let mut sending = tokio::spawn(async move {
+        let mut sending = rusd_messages::spawn(async move {
             while let Ok(times) = self.outgoing.recv_async().await {
                 send(&peers, times.open()).await;
             }

@@ -108,7 +108,7 @@ impl Listing {
         let known: std::collections::BTreeSet<_> = known.flat_map(|it| it.1).collect();
         let urls: Vec<EtcdUrl> = known.iter().filter_map(|it| it.parse().ok()).collect();
         let (listing, shared) = (self.clone(), shared.clone());
-        tokio::spawn(async move {
+        rusd_messages::spawn(async move {
             let mut lists = ask_all(&shared, &urls).await;
             if lists.is_empty() && unknown.is_some() {
                 let urls = match &listing.records {

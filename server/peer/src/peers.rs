@@ -237,7 +237,7 @@ impl Peers {
                 continue;
             }
             let removed = published.removed.clone();
-            tokio::spawn(async move {
+            rusd_messages::spawn(async move {
                 tokio::time::sleep(LAST_WORDS).await;
                 peer.tasks.shutdown().await;
                 // A snapshot that outlasted an earlier removal has been counted since.
@@ -274,7 +274,7 @@ impl Peers {
         changes: flume::Receiver<Delivery<MembersChanged>>,
         store: Arc<Path>,
     ) {
-        tokio::spawn(async move {
+        rusd_messages::spawn(async move {
             let mut before = None;
             while let Ok(changed) = changes.recv_async().await {
                 let published = changed.open().published;

@@ -43,7 +43,7 @@ pub async fn ask_leader(peers: Arc<Peers>, questions: flume::Receiver<Delivery<A
         let link = link.get_or_insert_with(|| Link::new(leader));
         if let Err((question, place)) = link.offer(&peers, asked) {
             let (remote, slots) = (peers.remote(leader), slots.clone());
-            tokio::spawn(async move {
+            rusd_messages::spawn(async move {
                 ask(remote.as_deref(), &slots, question).await;
                 drop(place);
             });

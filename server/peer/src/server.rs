@@ -100,7 +100,7 @@ impl PeerServer {
     pub async fn collect_hashes(self, requests: flume::Receiver<Delivery<Collect>>) {
         while let Ok(request) = requests.recv_async().await {
             let (Collect { subject, reply }, server) = (request.open(), self.clone());
-            tokio::spawn(async move {
+            rusd_messages::spawn(async move {
                 if subject == Subject::Etcd {
                     server.agreement.compare_metadata().await;
                 }

@@ -22,7 +22,7 @@ pub async fn poll_former_peers(
     while let Ok(delivery) = polls.recv_async().await {
         let (former, shared, verdicts) = (delivery.open(), shared.clone(), verdicts.clone());
         let logged = logged.clone();
-        tokio::spawn(async move {
+        rusd_messages::spawn(async move {
             let peer = former.id;
             let answers = former
                 .urls

@@ -173,8 +173,8 @@ impl Membership {
             claim_id: OnceLock::new(),
             _alive,
         });
-        tokio::spawn(membership.clone().drive(clock, queued));
-        tokio::spawn(membership.clone().watch_volumes(arrivals));
+        rusd_messages::spawn(membership.clone().drive(clock, queued));
+        rusd_messages::spawn(membership.clone().watch_volumes(arrivals));
         Ok(membership)
     }
 

@@ -64,7 +64,7 @@ pub(super) async fn serve(
             _ = stop.changed() => return Ok(()),
         };
         let gateway = gateway.clone();
-        tokio::spawn(async move {
+        rusd_messages::spawn(async move {
             gateway.serve(client).await;
             drop(slot);
         });

@@ -6,19 +6,19 @@ use crate::server::bind::{KEEPALIVE_INTERVAL, KEEPALIVE_MIN_TIME, KEEPALIVE_TIME
 use crate::server::limits::{connection_limit, reserve_connections};
 use futures_util::future::BoxFuture;
 use http::{Request, Response, StatusCode};
-use http_body_util::Either;
 use hyper::body::Incoming;
 use rusd_messages::MemoryBudget;
 use rusd_net::Peer;
 use rusd_net::listen::gather::GatheringIo;
 use rusd_net::listen::handshakes::Handshakes;
 use rusd_net::listen::keepalive::KeepAlivePolicy;
-use rusd_net::listen::{self, ConnectionService, Placement, ServeOptions};
+use rusd_net::listen::{
+    self, Answer, ConnectionService, MakeService, Placement, ServeOptions, boxed,
+};
 use rusd_process::ServiceState;
-use rusd_proxy::{Pings, Proxy, Registration, Reply, Settings};
+use rusd_proxy::{Pings, Proxy, Registration, Settings};
 use rusd_rpc::http::{Body, metrics, pprof, refuse_rebound_page};
 use rusd_settings::Scheme;
-use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, watch};
 
@@ -60,21 +60,23 @@ pub(super) async fn serve(
     tracing::info!(address, endpoints, "started gRPC proxy");
     rusd_process::metrics::init_process();
     let proxy = Proxy::start(settings, dial_grpc, dial_http);
-    let app = |has_grpc| {
+    let app = |has_grpc| -> MakeService {
         let advertised = advertised_host(flags);
         let (proxy, has_pprof) = (proxy.clone(), has_grpc && flags.is_on("enable-pprof"));
-        move |peer| {
-            App(Arc::new(Routes {
+        Box::new(move |peer| {
+            Box::new(App(Arc::new(Routes {
                 proxy: proxy.clone(),
                 advertised: advertised.clone(),
                 peer,
                 has_grpc,
                 has_pprof,
-            }))
-        }
+            })))
+        })
     };
     if let Some((listener, tls)) = probes {
-        tokio::spawn(listen::serve(
+        rusd_messages::spawn(listen::serve(
+            Placement::Shared,
+            None,
             listener,
             tls,
             app(false),
@@ -83,7 +85,7 @@ pub(super) async fn serve(
         ));
     }
     rusd_process::notify_service_manager(ServiceState::Ready);
-    listen::serve_on(
+    listen::serve(
         threads,
         None,
         listener,
@@ -217,8 +219,6 @@ impl Routes {
 }
 
 impl ConnectionService for App {
-    type Body = Either<Reply, Body>;
-
     fn has_short_calls(&self) -> bool {
         self.0.has_grpc
     }
@@ -226,14 +226,8 @@ impl ConnectionService for App {
     fn stalled(&self) -> BoxFuture<'static, &'static str> {
         Box::pin(std::future::pending())
     }
-}
 
-impl hyper::service::Service<Request<Incoming>> for App {
-    type Response = Response<Either<Reply, Body>>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
-
-    fn call(&self, request: Request<Incoming>) -> Self::Future {
+    fn call(&self, request: Request<Incoming>) -> Answer {
         let routes = self.0.clone();
         if routes.has_grpc
             && request.version() == http::Version::HTTP_2
@@ -244,9 +238,9 @@ impl hyper::service::Service<Request<Incoming>> for App {
                     .proxy
                     .call(request, &routes.peer.address)
                     .await
-                    .map(Either::Left))
+                    .map(boxed))
             });
         }
-        Box::pin(async move { Ok(routes.http(request.map(drop)).await.map(Either::Right)) })
+        Box::pin(async move { Ok(routes.http(request.map(drop)).await.map(boxed)) })
     }
 }

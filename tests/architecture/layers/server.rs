@@ -78,6 +78,7 @@ pub(super) const ROOMS: &[Room] = &[
             "httlib-huffman",
             "http",
             "http-body",
+            "http-body-util",
             "hyper",
             "hyper-util",
             "libc",
@@ -117,7 +118,6 @@ pub(super) const ROOMS: &[Room] = &[
         foreign: &[
             "bytes",
             "crc32c",
-            "fs2",
             "libc",
             "prost",
             "rand",
@@ -128,7 +128,7 @@ pub(super) const ROOMS: &[Room] = &[
             "thiserror",
             "tracing",
         ],
-        ours_for_tests: &[],
+        ours_for_tests: &["rusd-kit"],
     },
     Room {
         name: "rusd-api",
@@ -203,7 +203,6 @@ pub(super) const ROOMS: &[Room] = &[
             "tonic-prost",
             "tonic-reflection",
             "tower",
-            "tower-service",
             "tracing",
         ],
         ours_for_tests: &["rusd-api"],

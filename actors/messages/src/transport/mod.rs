@@ -9,5 +9,6 @@ pub mod port;
 pub mod probe;
 mod receive;
 pub mod reply;
+pub mod task;
 pub mod ticker;
 pub mod yielding;

@@ -9,11 +9,13 @@
 
 use super::deferred::{Deferred, Staging};
 use super::places::{Place, Places};
+use super::reply::Dropped;
 use crate::metrics;
 use actix::Recipient;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 use std::fmt;
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::task::Poll;
@@ -92,6 +94,18 @@ impl Drop for Permit {
 }
 
 impl Limit {
+    fn new(name: &'static str, bound: usize, bytes_max: usize) -> Arc<Self> {
+        Arc::new(Self {
+            bound,
+            bytes_max,
+            depth: AtomicUsize::new(0),
+            bytes: AtomicUsize::new(0),
+            depth_gauge: DEPTH.with_label_values(&[name]),
+            refusals: REFUSALS.with_label_values(&[name]),
+            places: Places::new(bound),
+        })
+    }
+
     /// Counts a message in; false if there is no room for it.
     fn enter(&self, bytes: usize) -> bool {
         let depth = self.depth.fetch_add(1, Ordering::Relaxed);
@@ -130,45 +144,58 @@ impl<M: Send + 'static> actix::Message for Delivery<M> {
     type Result = ();
 }
 
-enum Sink<M: Send + 'static> {
-    Actor(Recipient<Delivery<M>>),
-    Queue(flume::Sender<Delivery<M>>),
+/// The receiving end of a port. A port holds it as a trait object, so that only the crate that creates the port
+/// compiles the code of its channel.
+trait Sink<M>: Send + Sync {
+    fn is_open(&self) -> bool;
+    fn post(&self, delivery: Delivery<M>) -> Result<(), Refused<M>>;
 }
 
-impl<M: Send + 'static> Clone for Sink<M> {
-    fn clone(&self) -> Self {
-        match self {
-            Self::Actor(recipient) => Self::Actor(recipient.clone()),
-            Self::Queue(sender) => Self::Queue(sender.clone()),
-        }
-    }
-}
-
-impl<M: Send + 'static> Sink<M> {
+impl<M: Send + 'static> Sink<M> for Recipient<Delivery<M>> {
     fn is_open(&self) -> bool {
-        match self {
-            Self::Actor(recipient) => recipient.connected(),
-            Self::Queue(sender) => !sender.is_disconnected(),
-        }
+        self.connected()
     }
 
     fn post(&self, delivery: Delivery<M>) -> Result<(), Refused<M>> {
-        match self {
-            Self::Actor(recipient) if recipient.connected() => {
-                recipient.do_send(delivery);
-                Ok(())
-            }
-            Self::Actor(_) => Err(Refused::Closed(delivery.open())),
-            Self::Queue(sender) => sender
-                .send(delivery)
-                .map_err(|flume::SendError(delivery)| Refused::Closed(delivery.open())),
+        if !self.connected() {
+            return Err(Refused::Closed(delivery.open()));
         }
+        self.do_send(delivery);
+        Ok(())
     }
+}
+
+impl<M: Send> Sink<M> for flume::Sender<Delivery<M>> {
+    fn is_open(&self) -> bool {
+        !self.is_disconnected()
+    }
+
+    fn post(&self, delivery: Delivery<M>) -> Result<(), Refused<M>> {
+        self.send(delivery)
+            .map_err(|flume::SendError(delivery)| Refused::Closed(delivery.open()))
+    }
+}
+
+/// A message that waits for a place, and is then sent.
+type Sending = Pin<Box<dyn Future<Output = Result<(), Dropped>> + Send>>;
+
+/// A stream is not polled while its client does not read, and would block the place that it is given. So a task waits
+/// instead, unless a place is free at once. Dropping this future cancels the task.
+async fn wait_on_a_task(mut sending: Sending) -> Result<(), Dropped> {
+    if let Poll::Ready(sent) = poll_fn(|task| Poll::Ready(sending.as_mut().poll(task))).await {
+        return sent;
+    }
+    let mut task = JoinSet::from_iter([sending]);
+    // A runtime that shuts down drops the message, which its `Reply` reports.
+    task.join_next()
+        .await
+        .and_then(Result::ok)
+        .unwrap_or(Ok(()))
 }
 
 /// The way to one actor for one kind of message.
 pub struct Port<M: Send + 'static> {
-    sink: Sink<M>,
+    sink: Arc<dyn Sink<M>>,
     limit: Arc<Limit>,
     staging: Option<Arc<Staging<M>>>,
 }
@@ -198,30 +225,26 @@ impl<M: Send + 'static> Port<M> {
         bytes_max: usize,
         actor: Recipient<Delivery<M>>,
     ) -> Self {
-        Self::over(name, bound, bytes_max, Sink::Actor(actor))
+        Self::over(name, bound, bytes_max, actor)
     }
 
     /// A port of a plain thread that reads a queue.
     pub fn to_thread(name: &'static str, bound: usize) -> (Self, flume::Receiver<Delivery<M>>) {
         // The limit below is the bound; the queue itself must never block its sender.
         let (sender, receiver) = flume::unbounded();
-        let port = Self::over(name, bound, usize::MAX, Sink::Queue(sender));
+        let port = Self::over(name, bound, usize::MAX, sender);
         (port, receiver)
     }
 
-    fn over(name: &'static str, bound: usize, bytes_max: usize, sink: Sink<M>) -> Self {
-        let limit = Limit {
-            bound,
-            bytes_max,
-            depth: AtomicUsize::new(0),
-            bytes: AtomicUsize::new(0),
-            depth_gauge: DEPTH.with_label_values(&[name]),
-            refusals: REFUSALS.with_label_values(&[name]),
-            places: Places::new(bound),
-        };
+    fn over(
+        name: &'static str,
+        bound: usize,
+        bytes_max: usize,
+        sink: impl Sink<M> + 'static,
+    ) -> Self {
         Self {
-            sink,
-            limit: Arc::new(limit),
+            sink: Arc::new(sink),
+            limit: Limit::new(name, bound, bytes_max),
             staging: None,
         }
     }
@@ -263,9 +286,9 @@ impl<M: Send + 'static> Port<M> {
 
     /// Tells. If the port is full, waits as [`send_for`](Self::send_for) does, and all such callers count as one
     /// connection. Only a stopped actor refuses.
-    pub async fn send(&self, message: M) -> Result<(), Refused<M>> {
+    pub async fn send(&self, message: M) -> Result<(), Dropped> {
         if self.limit.enter(0) {
-            return self.pass(message, 0, None);
+            return self.pass(message, 0, None).map_err(|_| Dropped);
         }
         self.limit.leave(0);
         // Boxed, so that the future of every call stays small.
@@ -277,26 +300,10 @@ impl<M: Send + 'static> Port<M> {
     /// A port has as many places as its bound, and a connection may hold a quarter of them. They are apart from the
     /// room for [`tell`](Self::tell), so that a queue of clients cannot shut out an actor. The message keeps its place
     /// until it is opened or dropped, even if its caller has gone.
-    pub async fn send_for(
-        &self,
-        client: u64,
-        connection: u64,
-        message: M,
-    ) -> Result<(), Refused<M>> {
+    pub async fn send_for(&self, client: u64, connection: u64, message: M) -> Result<(), Dropped> {
         let port = self.clone();
-        let mut sending =
-            Box::pin(async move { port.send_while_polled(client, connection, message).await });
-        if let Poll::Ready(sent) = poll_fn(|task| Poll::Ready(sending.as_mut().poll(task))).await {
-            return sent;
-        }
-        // A stream is not polled while its client does not read, and would block the place that it is given. So a task
-        // waits instead. Dropping the set cancels it.
-        let mut task = JoinSet::from_iter([sending]);
-        // A runtime that shuts down drops the message, which its `Reply` reports.
-        task.join_next()
-            .await
-            .and_then(Result::ok)
-            .unwrap_or(Ok(()))
+        let sending = async move { port.send_while_polled(client, connection, message).await };
+        wait_on_a_task(Box::pin(sending)).await
     }
 
     /// As [`send_for`](Self::send_for), for a caller that is polled whenever it is woken. If this future is dropped,
@@ -306,9 +313,10 @@ impl<M: Send + 'static> Port<M> {
         client: u64,
         connection: u64,
         message: M,
-    ) -> Result<(), Refused<M>> {
+    ) -> Result<(), Dropped> {
         let place = self.limit.places.clone().take(client, connection).await;
         self.pass(message, 0, Some(Box::new(place)))
+            .map_err(|_| Dropped)
     }
 
     fn pass(&self, message: M, bytes: usize, place: Option<Box<Place>>) -> Result<(), Refused<M>> {
@@ -370,7 +378,7 @@ mod tests {
     #[test]
     fn a_port_that_holds_enough_bytes_refuses() {
         let (sender, receiver) = flume::unbounded();
-        let port = Port::over("bytes", 100, 10, Sink::Queue(sender));
+        let port = Port::over("bytes", 100, 10, sender);
         assert!(port.tell_with(1, 9).is_ok());
         assert!(port.tell_with(2, 50).is_ok(), "a large one passes alone");
         assert!(matches!(port.tell_with(3, 1), Err(Refused::Full(3))));

@@ -30,7 +30,7 @@ impl Quota<'_> {
         disk: &'d DiskBudget,
         cost_bytes: u64,
         caller: &Caller,
-        rule: impl Fn(&Rights<'_>) -> Result<(), EtcdError>,
+        rule: impl Fn(&Rights<'_>) -> Result<(), EtcdError> + Sync,
     ) -> Result<Admitted<'d>, EtcdError> {
         let quota = self.consensus().limits().tunable.load().quota_bytes;
         let used_bytes = self.consensus().views().peek().sizes().used_bytes();

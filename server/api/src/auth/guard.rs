@@ -3,6 +3,7 @@
 use super::{Credentials, Principal};
 use crate::consensus::Consensus;
 use crate::{Caller, Rpc};
+use futures_util::future::BoxFuture;
 use rusd_messages::Port;
 use rusd_messages::cells::simple_tokens::SimpleTokens;
 use rusd_messages::mvcc::CheckLeases;
@@ -101,14 +102,22 @@ impl Authorizer<'_> {
     pub(crate) async fn authorize(
         self,
         caller: &Caller,
-        rule: impl Fn(&Rights<'_>) -> Result<(), EtcdError>,
+        rule: impl Fn(&Rights<'_>) -> Result<(), EtcdError> + Sync,
     ) -> Result<Principal, EtcdError> {
-        let refusal = match self.authorize_here(caller, &rule) {
+        self.authorize_any(caller, &rule).await
+    }
+
+    /// The body of [`authorize`](Self::authorize), which is compiled once for all rules.
+    async fn authorize_any(
+        self,
+        caller: &Caller,
+        rule: &(dyn Fn(&Rights<'_>) -> Result<(), EtcdError> + Sync),
+    ) -> Result<Principal, EtcdError> {
+        let refusal = match self.authorize_here(caller, rule) {
             Ok(who) => return Ok(who),
             Err(refusal) => refusal,
         };
-        // Boxed, or every call would carry room for it.
-        match Box::pin(self.catches_up_after(&refusal)).await {
+        match self.catches_up_after(&refusal).await {
             true => self.authorize_here(caller, rule),
             false => Err(refusal),
         }
@@ -127,14 +136,20 @@ impl Authorizer<'_> {
     }
 
     /// Catches up with the key files and the leader. False if neither can change the verdict.
-    pub(super) async fn catches_up_after(self, refusal: &EtcdError) -> bool {
-        let has_reloaded = self.reloads_keys_after(refusal).await;
-        let raft = self.consensus().raft();
-        if raft.reads_are_local() || raft.leader().is_none() {
-            return has_reloaded;
-        }
-        let _as_far_as_possible = self.consensus().linearize().await;
-        true
+    /// The future is boxed, or every call would carry room for it.
+    pub(super) fn catches_up_after<'r>(self, refusal: &'r EtcdError) -> BoxFuture<'r, bool>
+    where
+        Self: 'r,
+    {
+        Box::pin(async move {
+            let has_reloaded = self.reloads_keys_after(refusal).await;
+            let raft = self.consensus().raft();
+            if raft.reads_are_local() || raft.leader().is_none() {
+                return has_reloaded;
+            }
+            let _as_far_as_possible = self.consensus().linearize().await;
+            true
+        })
     }
 
     pub(super) fn authorize_here(

@@ -35,17 +35,29 @@ macro_rules! changes {
             pub async fn $method(&self, caller: &Caller, request: pb::$request) -> Result<pb::$response, EtcdError> {
                 self.unary(Rpc::$rpc, caller, Described::without_size(&request), async {
                     let auth = Authorizer::of(&self.context);
-                    let who = auth.authorize(caller, |may| may.root()).await?;
+                    let who = auth.authorize(caller, may_change).await?;
                     $(let request = auth.$prepare(caller, request).await?;)?
                     self.admit_auth_change(caller, Rpc::$rpc, prost::Message::encoded_len(&request))?;
                     let response = auth.consensus().propose_for(&who, request, None).await?;
-                    tracing::info!(call = Rpc::$rpc.name(), by = who.user.as_deref(), "auth settings changed");
+                    log_change(Rpc::$rpc, &who);
                     Ok(response)
                 })
                 .await
             })*
         }
     };
+}
+
+fn may_change(may: &Rights<'_>) -> Result<(), EtcdError> {
+    may.root()
+}
+
+fn log_change(rpc: Rpc, who: &Principal) {
+    tracing::info!(
+        call = rpc.name(),
+        by = who.user.as_deref(),
+        "auth settings changed"
+    );
 }
 
 changes! {
@@ -103,7 +115,7 @@ impl Api {
         _: pb::AuthStatusRequest,
     ) -> Result<pb::AuthStatusResponse, EtcdError> {
         self.unary(Rpc::AuthStatus, caller, (), async {
-            let auth = self.read_auth(caller, |_| Ok(())).await?;
+            let auth = self.read_auth(caller, &|_| Ok(())).await?;
             Ok(pb::AuthStatusResponse {
                 header: Some(self.context.header()),
                 enabled: auth.is_enabled(),
@@ -121,7 +133,7 @@ impl Api {
     ) -> Result<pb::AuthUserGetResponse, EtcdError> {
         self.unary(Rpc::UserGet, caller, request.clone(), async {
             let auth = self
-                .read_auth(caller, |may| may.see_user(&request.name))
+                .read_auth(caller, &|may| may.see_user(&request.name))
                 .await?;
             Ok(pb::AuthUserGetResponse {
                 header: Some(self.context.header()),
@@ -138,7 +150,7 @@ impl Api {
         _: pb::AuthUserListRequest,
     ) -> Result<pb::AuthUserListResponse, EtcdError> {
         self.unary(Rpc::UserList, caller, (), async {
-            let auth = self.read_auth(caller, |may| may.root()).await?;
+            let auth = self.read_auth(caller, &|may| may.root()).await?;
             Ok(pb::AuthUserListResponse {
                 header: Some(self.context.header()),
                 users: auth.users(),
@@ -155,7 +167,7 @@ impl Api {
     ) -> Result<pb::AuthRoleGetResponse, EtcdError> {
         self.unary(Rpc::RoleGet, caller, request.clone(), async {
             let auth = self
-                .read_auth(caller, |may| may.see_role(&request.role))
+                .read_auth(caller, &|may| may.see_role(&request.role))
                 .await?;
             Ok(pb::AuthRoleGetResponse {
                 header: Some(self.context.header()),
@@ -172,7 +184,7 @@ impl Api {
         _: pb::AuthRoleListRequest,
     ) -> Result<pb::AuthRoleListResponse, EtcdError> {
         self.unary(Rpc::RoleList, caller, (), async {
-            let auth = self.read_auth(caller, |may| may.root()).await?;
+            let auth = self.read_auth(caller, &|may| may.root()).await?;
             Ok(pb::AuthRoleListResponse {
                 header: Some(self.context.header()),
                 roles: auth.roles(),
@@ -185,12 +197,12 @@ impl Api {
     async fn read_auth(
         &self,
         caller: &Caller,
-        rule: impl Fn(&Rights<'_>) -> Result<(), EtcdError>,
+        rule: &(dyn Fn(&Rights<'_>) -> Result<(), EtcdError> + Sync),
     ) -> Result<Arc<Auth>, EtcdError> {
         let checks = Authorizer::of(&self.context);
         checks.consensus().linearize().await?;
         let auth = checks.guard().views.load_full();
-        match checks.authorize_by(&auth, caller, &rule) {
+        match checks.authorize_by(&auth, caller, rule) {
             Err(refusal) if checks.reloads_keys_after(&refusal).await => {
                 checks.authorize_by(&auth, caller, rule)
             }

@@ -220,11 +220,6 @@ fn client_requests(kind: CallType, version: &ApiVersion) -> &'static IntCounter 
     })
 }
 
-/// The code that an answer is counted under.
-pub fn code<T>(answer: &Result<T, EtcdError>) -> Code {
-    answer.as_ref().err().map_or(Code::Ok, EtcdError::code)
-}
-
 /// The receiving side of a stream. gRPC servers in Go count what they try to receive, so the end counts as a message.
 #[derive(Debug)]
 pub struct Received(&'static RpcCounters);

@@ -29,7 +29,7 @@ impl<'a> Observed<'a> {
     }
 
     /// After an error the call must not be carried out.
-    pub(crate) fn begin(&mut self, rpc: Rpc, asked: &impl Asked) -> Result<(), EtcdError> {
+    pub(crate) fn begin(&mut self, rpc: Rpc, asked: &dyn Asked) -> Result<(), EtcdError> {
         let caller = self.caller;
         self.span = traces::begin(rpc, caller, || asked.content());
         // Monitors ask all the time, and have to be answered when the audit log fails.
@@ -53,7 +53,7 @@ impl<'a> Observed<'a> {
     }
 
     /// The call was answered, or its stream opened.
-    pub(crate) fn end(&mut self, answer: Result<&impl Any, &EtcdError>) {
+    pub(crate) fn end(&mut self, answer: Result<&dyn Any, &EtcdError>) {
         if self.entry.is_none() && self.span.is_none() {
             return;
         }

@@ -2,7 +2,7 @@
 //! came to; never the values.
 
 use crate::call::Encoded;
-use crate::observe::metrics::{self, RpcCounters};
+use crate::observe::metrics::RpcCounters;
 use crate::rpcs::Rpc;
 use crate::services::list::List;
 use crate::{Api, Caller};
@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use tracing::warn;
 
 /// What was asked. It may be kept for as long as the call takes.
-pub trait Asked {
+pub trait Asked: Sync {
     /// The request as logs show it.
     fn content(&self) -> String;
     /// The size of the request.
@@ -137,24 +137,39 @@ impl Warnings {
 
 /// A unary call under way. When it ends it is counted, and logged if it was slow; also when the client gave up.
 /// gRPC servers in Go count what they try to send, so an error counts as a message.
-pub(crate) struct Call<'a, A: Asked> {
-    pub(crate) api: &'a Api,
-    pub(crate) rpc: Rpc,
-    pub(crate) counters: &'static RpcCounters,
-    pub(crate) caller: &'a Caller,
-    pub(crate) asked: A,
-    pub(crate) started: Instant,
+pub(crate) struct Call<'a> {
+    api: &'a Api,
+    rpc: Rpc,
+    counters: &'static RpcCounters,
+    caller: &'a Caller,
+    asked: &'a dyn Asked,
+    started: Instant,
     /// `--warning-unary-request-duration`.
-    pub(crate) slow_after: Duration,
-    pub(crate) ended: bool,
+    slow_after: Duration,
+    ended: bool,
 }
 
-impl<A: Asked> Call<'_, A> {
+impl<'a> Call<'a> {
+    pub(crate) fn start(api: &'a Api, rpc: Rpc, caller: &'a Caller, asked: &'a dyn Asked) -> Self {
+        let counters = RpcCounters::of(rpc);
+        counters.start(&caller.api_version);
+        Self {
+            api,
+            rpc,
+            counters,
+            caller,
+            asked,
+            started: Instant::now(),
+            slow_after: api.context().limits.tunable.load().warning_unary_request,
+            ended: false,
+        }
+    }
+
     /// The call was answered.
-    pub(crate) fn end<T: Encoded + 'static>(&mut self, answer: &Result<T, EtcdError>) {
+    pub(crate) fn end(&mut self, answer: Result<&dyn Encoded, &EtcdError>) {
         self.ended = true;
-        self.count(metrics::code(answer));
-        let took = self.count_usage(answer.as_ref().map(Some));
+        self.count(answer.map_or_else(EtcdError::code, |_| Code::Ok));
+        let took = self.count_usage(answer.map(Some));
         match answer {
             _ if !self.is_told(took) => {}
             Ok(response) => self.tell(took, count(response), response.encoded_bytes(), None),
@@ -163,11 +178,11 @@ impl<A: Asked> Call<'_, A> {
     }
 
     /// Returns how long the call took.
-    fn count_usage(&self, answer: Result<Option<&impl Encoded>, &EtcdError>) -> Duration {
+    fn count_usage(&self, answer: Result<Option<&dyn Encoded>, &EtcdError>) -> Duration {
         let now = Instant::now();
-        let (took, bytes_in) = (now - self.started, || self.asked.size_bytes());
+        let took = now - self.started;
         self.api
-            .count_call(self.caller, (now, took), bytes_in, answer);
+            .count_call(self.caller, (now, took), self.asked, answer);
         took
     }
 
@@ -207,13 +222,13 @@ impl<A: Asked> Call<'_, A> {
     }
 }
 
-impl<A: Asked> Drop for Call<'_, A> {
+impl Drop for Call<'_> {
     fn drop(&mut self) {
         if self.ended {
             return;
         }
         self.count(Code::Canceled);
-        let took = self.count_usage(Ok(None::<&()>));
+        let took = self.count_usage(Ok(None));
         if self.is_told(took) {
             self.tell(took, 0, 0, Some(GAVE_UP));
         }
@@ -221,8 +236,7 @@ impl<A: Asked> Drop for Call<'_, A> {
 }
 
 /// How many keys a response speaks of, as etcd counts them.
-fn count<T: 'static>(response: &T) -> i64 {
-    let response: &dyn Any = response;
+fn count(response: &dyn Any) -> i64 {
     if let Some(range) = response.downcast_ref::<pb::RangeResponse>() {
         range.count
     } else if let Some(list) = response.downcast_ref::<List>() {

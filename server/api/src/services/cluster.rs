@@ -5,7 +5,7 @@
 
 use crate::auth::Guard;
 use crate::consensus::Consensus;
-use crate::context::{answered, ask, refused};
+use crate::context::{answered, ask, stopped};
 use crate::{Api, Caller, Rpc};
 use arc_swap::ArcSwap;
 use rusd_messages::cells::connections::Connections;
@@ -195,7 +195,7 @@ impl Cluster<'_> {
         };
         let applied = async {
             let sent = self.propose_change().send(proposal).await;
-            sent.map_err(refused)?;
+            sent.map_err(stopped)?;
             answered(pending).await
         };
         self.consensus().in_time(applied).await.map(drop)

@@ -74,7 +74,7 @@ impl Api {
             reserved,
             sender,
         };
-        tokio::spawn(async move { job.run(list, &request, started).await });
+        rusd_messages::spawn(async move { job.run(list, &request, started).await });
         let next =
             move |task: &mut std::task::Context<'_>| parts.poll_recv(task).map(|it| Some(it?.0));
         Ok(futures_util::stream::poll_fn(next))

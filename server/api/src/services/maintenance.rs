@@ -2,7 +2,7 @@
 
 use crate::auth::Authorizer;
 use crate::consensus::Consensus;
-use crate::context::{Versions, answered, refused, unfailing};
+use crate::context::{Versions, answered, refused, stopped, unfailing};
 use crate::reading::{Readers, Step};
 use crate::services::cluster::Cluster;
 use crate::{Api, Caller, Rpc, durations, relaying};
@@ -202,7 +202,7 @@ impl Maintenance<'_> {
         fits.map_err(EtcdError::Defragment)?;
         let (reply, pending) = Reply::channel();
         let asked = self.defragment_port().send(Defragment { reply });
-        let asked = async { asked.await.map_err(refused) };
+        let asked = async { asked.await.map_err(stopped) };
         self.consensus().at_length(asked, || true).await?;
         if !self.stop_serving_on_defragment() {
             return self.consensus().at_length(answered(pending), || true).await;

@@ -108,7 +108,7 @@ impl Chunks {
             return Source::Pager(pager);
         }
         let (reading, (mut sender, read)) = (self.read(pager), oneshot::channel());
-        tokio::spawn(async move {
+        rusd_messages::spawn(async move {
             tokio::select! {
                 read = reading => drop(sender.send(read)),
                 () = sender.closed() => {}

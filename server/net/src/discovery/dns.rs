@@ -9,6 +9,7 @@ use domain::base::{Message, Name};
 use domain::rdata::Srv;
 use domain::resolv::StubResolver;
 use domain::resolv::stub::conf::{ResolvConf, ResolvOptions};
+use futures_util::future::BoxFuture;
 use rusd_settings::{EtcdUrl, Scheme};
 use thiserror::Error;
 use tracing::warn;
@@ -57,12 +58,14 @@ pub async fn lookup(name: &str) -> Result<Vec<Target>, DnsError> {
 }
 
 /// As `lookup`, with priorities and weights.
-pub async fn lookup_records(name: &str) -> Result<Vec<Record>, DnsError> {
-    let conf = resolv_conf::read().await;
-    let found = search(candidates(name, &conf.options), |it| query(it, &conf)).await;
-    found.map_err(|reason| DnsError {
-        name: name.to_owned(),
-        reason,
+pub fn lookup_records(name: &str) -> BoxFuture<'_, Result<Vec<Record>, DnsError>> {
+    Box::pin(async move {
+        let conf = resolv_conf::read().await;
+        let found = search(candidates(name, &conf.options), |it| query(it, &conf)).await;
+        found.map_err(|reason| DnsError {
+            name: name.to_owned(),
+            reason,
+        })
     })
 }
 

@@ -16,11 +16,13 @@ pub mod memory;
 mod placement;
 pub mod reserve;
 mod sequel;
+mod service;
 mod window;
 
 pub use calls::{Bursts, own_task};
 pub use placement::{Lane, Placement};
 pub use sequel::Sequel;
+pub use service::{Answer, Body, ConnectionService, boxed, ready};
 // Only for the fuzz target.
 #[doc(hidden)]
 pub use window::WindowIo;
@@ -39,7 +41,7 @@ use keepalive::{KeepAlivePolicy, PolicedIo};
 use reserve::{Permit, Reserve, Slot};
 use rusd_messages::cells::writer::Flag;
 use rusd_messages::{MemoryBudget, Seldom};
-use std::convert::Infallible;
+use service::ForHyper;
 use std::fs::Permissions;
 use std::io;
 use std::net::{Ipv6Addr, SocketAddr};
@@ -48,7 +50,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::{Semaphore, watch};
 use tracing::{debug, warn};
@@ -305,56 +306,32 @@ pub struct ServeOptions {
     pub budget: &'static MemoryBudget,
 }
 
-/// What serves the requests of one connection.
-pub trait ConnectionService:
-    hyper::service::Service<
-        http::Request<hyper::body::Incoming>,
-        Response = http::Response<Self::Body>,
-        Error = Infallible,
-        Future: Send,
-    > + Send
-    + 'static
-{
-    /// Resolves when the connection is to be closed, because its client holds up others, and says how.
-    fn stalled(&self) -> BoxFuture<'static, &'static str>;
+/// Makes the service of a new connection, given who is at its other end.
+pub type MakeService = Box<dyn Fn(Arc<Peer>) -> Box<dyn ConnectionService> + Send + Sync>;
 
-    /// Where a request that upgrades the connection leaves what follows.
-    fn sequel(&self) -> Sequel {
-        Sequel::default()
-    }
-
-    /// Whether its HTTP/2 calls start on the connection's task. They then delay each other, so each must be short.
-    fn has_short_calls(&self) -> bool {
-        false
-    }
-
-    /// The body of its responses.
-    type Body: http_body::Body<Data = bytes::Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>
-        + Send
-        + 'static;
-}
-
-/// Accepts until `stop` turns true, then lets open requests finish. `make` is told who is at the other end of a new
-/// connection, and makes what serves it.
+/// Accepts until `stop` turns true, then lets open requests finish. `placement` chooses the threads of the connections.
+/// Without a reserve, it stops accepting at the limit.
 ///
-/// Returns once every connection of this listener is closed; the caller bounds how long it waits for that.
-pub async fn serve<S: ConnectionService>(
-    listener: Listener,
-    tls: Option<Arc<Handshakes>>,
-    make: impl Fn(Arc<Peer>) -> S + Send + Sync + 'static,
-    options: ServeOptions,
-    stop: watch::Receiver<bool>,
-) {
-    serve_on(Placement::Shared, None, listener, tls, make, options, stop).await;
-}
-
-/// As [`serve`], with the connections on other threads. Without a reserve, it stops accepting at the limit.
-pub async fn serve_on<S: ConnectionService>(
+/// Resolves once every connection of this listener is closed; the caller bounds how long it waits for that.
+pub fn serve(
     placement: Placement,
     reserve: Option<Arc<Reserve>>,
     listener: Listener,
     tls: Option<Arc<Handshakes>>,
-    make: impl Fn(Arc<Peer>) -> S + Send + Sync + 'static,
+    make: MakeService,
+    options: ServeOptions,
+    stop: watch::Receiver<bool>,
+) -> BoxFuture<'static, ()> {
+    // The box keeps the code of connections in this crate, which is optimized for speed.
+    accept_all(placement, reserve, listener, tls, make, options, stop).boxed()
+}
+
+async fn accept_all(
+    placement: Placement,
+    reserve: Option<Arc<Reserve>>,
+    listener: Listener,
+    tls: Option<Arc<Handshakes>>,
+    make: MakeService,
     options: ServeOptions,
     mut stop: watch::Receiver<bool>,
 ) {
@@ -404,16 +381,11 @@ pub async fn serve_on<S: ConnectionService>(
         };
         place.shared().spawn(async move {
             let _open = (permit, guard);
-            let served: BoxFuture<'static, ()> = match (tls, connection) {
-                (None, Connection::Tcp(io)) if holder.is_none() => Box::pin(serving(peer).run(io)),
-                (tls, connection) => {
-                    // In a box, or every connection would have room for a handshake all its life.
-                    let opened = Box::pin(admit(tls, connection, peer, holder)).await;
-                    let Some((io, peer)) = opened else { return };
-                    Box::pin(serving(peer).run(io))
-                }
-            };
-            place.run(served).await;
+            // In a box, or every connection would have room for a handshake all its life.
+            let opened = Box::pin(admit(tls, connection, peer, holder)).await;
+            if let Some((io, peer)) = opened {
+                place.run(serving(peer).run(io).boxed()).await;
+            }
         });
     }
     drop(listener);
@@ -421,13 +393,13 @@ pub async fn serve_on<S: ConnectionService>(
 }
 
 /// Serves a connection that no listener has accepted.
-pub async fn serve_one(
+pub fn serve_one(
     io: Box<dyn Stream>,
     peer: Arc<Peer>,
-    service: impl ConnectionService,
+    service: Box<dyn ConnectionService>,
     options: Arc<ServeOptions>,
     stop: watch::Receiver<bool>,
-) {
+) -> BoxFuture<'static, ()> {
     let told = Arc::default();
     let serving = Serving {
         peer,
@@ -436,7 +408,7 @@ pub async fn serve_one(
         stop,
         told,
     };
-    serving.run(io).await;
+    serving.run(io).boxed()
 }
 
 /// The next connection. None if the limit's semaphore is closed.
@@ -528,20 +500,17 @@ fn connection_builder(options: &ServeOptions, executor: Executor) -> auto::Build
 }
 
 /// One connection, and how it is served.
-struct Serving<S> {
+struct Serving {
     peer: Arc<Peer>,
-    service: S,
+    service: Box<dyn ConnectionService>,
     options: Arc<ServeOptions>,
     stop: watch::Receiver<bool>,
     /// Why connections were closed.
     told: Arc<Seldom>,
 }
 
-impl<S: ConnectionService> Serving<S> {
-    async fn run<I>(mut self, io: I)
-    where
-        I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+impl Serving {
+    async fn run(mut self, io: Box<dyn Stream>) {
         let mut calls = Calls::new();
         let executor = match self.service.has_short_calls() {
             true => calls.executor(),
@@ -552,7 +521,7 @@ impl<S: ConnectionService> Serving<S> {
         let stalled = self.service.stalled();
         let sequel = self.service.sequel();
         let builder = connection_builder(&self.options, executor);
-        let connection = builder.serve_connection_with_upgrades(io, self.service);
+        let connection = builder.serve_connection_with_upgrades(io, ForHyper(self.service));
         tokio::pin!(connection);
         let mut speaks_http = true;
         let serving = async {

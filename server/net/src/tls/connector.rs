@@ -6,6 +6,7 @@ use super::recheck::Handshake;
 use super::verifier::Trust;
 use super::{Stream, TlsError};
 use crate::Reregister;
+use futures_util::future::BoxFuture;
 use rusd_settings::{EtcdUrl, Security};
 use rusd_x509::{Reason, Role};
 use rustls::ClientConfig;
@@ -58,34 +59,36 @@ impl Connector {
     }
 
     /// As [`connect`](Self::connect), for a task of another runtime. The handshake still runs in the caller's task.
-    pub async fn connect_for(
-        &self,
-        url: &EtcdUrl,
-        runtime: Option<&Handle>,
-    ) -> io::Result<Box<dyn Stream>> {
-        let stream = self.open_socket(url, runtime).await?;
-        if !url.scheme().is_tls() {
-            return Ok(stream);
-        }
-        let name = self
-            .0
-            .security
-            .server_name
-            .as_deref()
-            .unwrap_or(url.server_name());
-        let trust = self.0.trust();
-        let connector = TlsConnector::from(Arc::new(self.config(trust.clone(), name)?));
-        let handshake = Handshake::begin(&self.0, trust, Role::Server);
-        // rustls cannot send a name such as `etcd.1`, and sends no name for an address. The verifier checks `name`.
-        let sent = ServerName::try_from(name.to_owned())
-            .unwrap_or_else(|_| ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into()));
-        match connector.connect(sent, stream).await {
-            Ok(stream) => {
-                let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-                handshake.follow(chain.to_vec(), url.to_string(), stream)
+    pub fn connect_for<'a>(
+        &'a self,
+        url: &'a EtcdUrl,
+        runtime: Option<&'a Handle>,
+    ) -> BoxFuture<'a, io::Result<Box<dyn Stream>>> {
+        Box::pin(async move {
+            let stream = self.open_socket(url, runtime).await?;
+            if !url.scheme().is_tls() {
+                return Ok(stream);
             }
-            Err(error) => Err(io::Error::new(error.kind(), Reason::of(&error).text)),
-        }
+            let name = self
+                .0
+                .security
+                .server_name
+                .as_deref()
+                .unwrap_or(url.server_name());
+            let trust = self.0.trust();
+            let connector = TlsConnector::from(Arc::new(self.config(trust.clone(), name)?));
+            let handshake = Handshake::begin(&self.0, trust, Role::Server);
+            // rustls cannot send a name such as `etcd.1`, and sends no name for an address. The verifier checks `name`.
+            let sent = ServerName::try_from(name.to_owned())
+                .unwrap_or_else(|_| ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into()));
+            match connector.connect(sent, stream).await {
+                Ok(stream) => {
+                    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+                    handshake.follow(chain.to_vec(), url.to_string(), stream)
+                }
+                Err(error) => Err(io::Error::new(error.kind(), Reason::of(&error).text)),
+            }
+        })
     }
 
     /// Connects without a TLS handshake.

@@ -70,7 +70,7 @@ impl Link {
                 true => raft.term(),
                 false => Term(0),
             };
-            tokio::spawn(exchange(
+            rusd_messages::spawn(exchange(
                 queue,
                 chunks,
                 outcomes.boxed(),

@@ -11,6 +11,7 @@ use crate::metrics::{self, SNAPSHOT_APPLYING, SNAPSHOT_LACKS_SPACE, Transfer};
 use crate::peers::Peers;
 use crate::responses::{Answer, PeerBody, empty, text};
 use bytes::Bytes;
+use futures_util::stream::BoxStream;
 use futures_util::{Stream, TryStreamExt};
 use http::{Response, StatusCode};
 use rusd_messages::lineage::Lineage;
@@ -34,6 +35,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
 const NOT_LEADER: Refusal = refusal(StatusCode::CONFLICT, "this member follows another leader");
@@ -70,7 +72,7 @@ impl Receiver {
     /// Performs the incoming transfers of the actor, in a task of the current runtime.
     pub fn serve(self: &Arc<Self>) {
         let (receiver, fetches) = (Arc::downgrade(self), self.actor.fetches.clone());
-        tokio::spawn(async move {
+        rusd_messages::spawn(async move {
             while let Ok(start) = fetches.recv_async().await
                 && let Some(receiver) = receiver.upgrade()
             {
@@ -109,32 +111,42 @@ impl Receiver {
         if !remote.is_some_and(|remote| remote.is_etcd()) {
             return Err(NOT_LEADER);
         }
-        let receiver = self.clone();
         let (before_restart, restarting) = oneshot::channel();
-        // In its own task, so that an accepted transfer runs to its end when the sender disconnects.
-        let transfer = tokio::spawn(async move {
-            let actor = &receiver.actor;
+        let transfer = self
+            .clone()
+            .spawn_image(from, Box::pin(body), before_restart);
+        let stopping = |_| Ok(failed(FetchError::Stopping.into()));
+        match restarting.await {
+            Ok(()) => Ok(empty(StatusCode::NO_CONTENT)),
+            Err(_no_restart) => transfer.await.unwrap_or_else(stopping),
+        }
+    }
+
+    /// Receives an image in its own task, so that an accepted transfer runs to its end when the sender disconnects.
+    fn spawn_image(
+        self: Arc<Self>,
+        from: MemberId,
+        body: BoxStream<'static, Result<Bytes, String>>,
+        before_restart: oneshot::Sender<()>,
+    ) -> JoinHandle<Answer> {
+        tokio::spawn(async move {
+            let actor = &self.actor;
             let request = |reply| AcceptImage { from, reply };
             match try_ask(&actor.ports.accept_image, request).await {
                 Some(Ok(())) => {}
                 Some(Err(ImageRefused::NotLeader)) => return Err(NOT_LEADER),
                 Some(Err(ImageRefused::Busy)) | None => return Err(BUSY),
             }
-            let mut incoming = Incoming::new(receiver.clone(), from);
+            let mut incoming = Incoming::new(self.clone(), from);
             incoming.before_restart = Some(before_restart);
             let body = body.inspect_ok(move |piece| metrics::received(from, piece.len()));
             let transfer = async {
                 let spooled = incoming.spool(Arriving::new(body)).await;
                 actor.run(incoming, spooled).await
             };
-            let result = counted(&receiver, from, transfer).await;
+            let result = counted(&self, from, transfer).await;
             Ok(result.map_or_else(failed, |()| empty(StatusCode::NO_CONTENT)))
-        });
-        let stopping = |_| Ok(failed(FetchError::Stopping.into()));
-        match restarting.await {
-            Ok(()) => Ok(empty(StatusCode::NO_CONTENT)),
-            Err(_no_restart) => transfer.await.unwrap_or_else(stopping),
-        }
+        })
     }
 }
 

@@ -17,7 +17,7 @@ use tracing::{info, warn};
 /// Performs the outgoing transfers of an actor until it stops.
 pub async fn serve_sends(peers: Arc<Peers>, pins: Arc<Pins>, actor: Handle) {
     while let Ok(start) = actor.sends.recv_async().await {
-        tokio::spawn(send(
+        rusd_messages::spawn(send(
             peers.clone(),
             pins.clone(),
             actor.clone(),

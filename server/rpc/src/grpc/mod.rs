@@ -1,14 +1,12 @@
 //! gRPC: decode, call [`Api`], map the status. What a request does, what it must meet and how it is
 //! counted is the same for every transport, and not here.
 
+mod codec;
 mod go_compat;
-mod handler;
-mod health;
 mod large_reply;
 mod metadata;
 #[cfg(feature = "otlp")]
 pub mod otlp;
-mod own;
 pub mod relay;
 mod services;
 mod status;
@@ -16,36 +14,25 @@ mod streams;
 
 pub(crate) use metadata::timeout;
 
+use codec::Framing;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Request, Response};
+use http_body_util::Either;
 use hyper::body::Incoming;
 use metadata::Metadata;
 use rusd_api::context::TRANSPORT_OVERHEAD_BYTES;
 use rusd_api::{Api, CallType, Peer, Rpc, Service};
 use rusd_net::listen::memory::{self, Receiving, Sending, Share};
-use rusd_net::listen::own_task;
+use rusd_net::listen::{self, own_task};
 use rusd_proto::EtcdError;
-use rusd_proto::etcdserverpb::{
-    auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer,
-    lease_server::LeaseServer, maintenance_server::MaintenanceServer, watch_server::WatchServer,
-};
-use rusd_proto::health::health_server::HealthServer;
-use rusd_proto::rusdpb::{
-    backup_server::BackupServer, diagnosis_server::DiagnosisServer, history_server::HistoryServer,
-    insight_server::InsightServer, membership_server::MembershipServer,
-    policy_server::PolicyServer, session_server::SessionServer, usage_server::UsageServer,
-};
-use rusd_proto::v3electionpb::election_server::ElectionServer;
-use rusd_proto::v3lockpb::lock_server::LockServer;
 use services::Services;
 use std::convert::Infallible;
 use std::sync::Arc;
 use tonic::Status;
 use tonic::body::Body;
-use tonic::codec::CompressionEncoding;
 use tower::ServiceExt;
 use tower::util::BoxCloneSyncService;
-use tower_service::Service as _;
 use tracing::warn;
 
 /// What an answer repeats of a name that does not exist.
@@ -58,7 +45,7 @@ type OtherService = BoxCloneSyncService<Request<Received>, Response<Body>, Infal
 type Received = Receiving<Incoming>;
 
 /// The body of a response.
-pub type Sent = Sending<Body>;
+type Sent = Sending<Body>;
 
 type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
@@ -103,12 +90,8 @@ impl Connection {
     }
 
     /// Answers one call.
-    pub fn call(
-        &self,
-        request: Request<Incoming>,
-        call: Arc<memory::Call>,
-    ) -> BoxFuture<'static, Response<Sending<Body>>> {
-        Box::pin(self.respond(request, call))
+    pub fn call(&self, request: Request<Incoming>, call: Arc<memory::Call>) -> listen::Answer {
+        for_listener(self.respond(request, call))
     }
 
     /// Counts a call that was one too many, for its client.
@@ -119,7 +102,7 @@ impl Connection {
     }
 
     /// As [`call`](Self::call), without a box.
-    pub fn respond(
+    fn respond(
         &self,
         request: Request<Incoming>,
         call: Arc<memory::Call>,
@@ -188,38 +171,11 @@ impl Connection {
         let (api, share) = (self.grpc.api.clone(), self.share.clone());
         let services = Arc::new(Services::new(api, metadata.caller, share));
         let timed = has_deadline.then(|| services.clone());
-        macro_rules! served_by {
-            ($server:ident) => {{
-                let mut server = $server::from_arc(services)
-                    .max_decoding_message_size(bytes_max)
-                    .max_encoding_message_size(i32::MAX as usize);
-                if metadata.is_compressed {
-                    server = server
-                        .accept_compressed(CompressionEncoding::Gzip)
-                        .send_compressed(CompressionEncoding::Gzip);
-                }
-                server.call(request)
-            }};
-        }
-        let answer = match rpc.service() {
-            Service::Health => served_by!(HealthServer),
-            Service::Kv => served_by!(KvServer),
-            Service::Watch => served_by!(WatchServer),
-            Service::Lease => served_by!(LeaseServer),
-            Service::Cluster => served_by!(ClusterServer),
-            Service::Maintenance => served_by!(MaintenanceServer),
-            Service::Auth => served_by!(AuthServer),
-            Service::Lock => served_by!(LockServer),
-            Service::Election => served_by!(ElectionServer),
-            Service::Backup => served_by!(BackupServer),
-            Service::Diagnosis => served_by!(DiagnosisServer),
-            Service::History => served_by!(HistoryServer),
-            Service::Insight => served_by!(InsightServer),
-            Service::Membership => served_by!(MembershipServer),
-            Service::Policy => served_by!(PolicyServer),
-            Service::Session => served_by!(SessionServer),
-            Service::Usage => served_by!(UsageServer),
+        let framing = Framing {
+            bytes_max,
+            is_compressed: metadata.is_compressed,
         };
+        let answer = services.answer(rpc, framing, request);
         (answer, timed)
     }
 
@@ -244,6 +200,10 @@ impl Connection {
         let response = Status::unimplemented(text).into_http();
         Box::pin(std::future::ready(Ok(response)))
     }
+}
+
+fn for_listener(response: impl Future<Output = Response<Sent>> + Send + 'static) -> listen::Answer {
+    Box::pin(response.map(|response| Ok(response.map(Either::Left))))
 }
 
 /// The answer to a call that is one too many.

@@ -51,7 +51,7 @@ pub fn start(config: &Traces) -> Result<(), &'static str> {
         .collect();
     let (resource, address) = (Resource { attributes }, config.address.clone());
     let ended = traces::init(config.samples_per_million);
-    tokio::spawn(async move {
+    rusd_messages::spawn(async move {
         let seldom = Seldom::default();
         while let Ok(first) = ended.recv_async().await {
             if ended.len() < BATCH_SPANS_MAX {

@@ -1,23 +1,29 @@
 //! etcd's services: each call is decoded, handed to [`Api`] and its answer or error put into gRPC's words.
 
-use super::Answer;
-use super::handler::handlers;
+use super::codec::{Framing, Marshalled};
 use super::large_reply::{self, Records};
 use super::status::{error, status};
 use super::streams::{self, Messages};
+use super::{Answer, Received};
+use bytes::Bytes;
 use futures_core::Stream;
+use rusd_api::marshalled::Reply;
 use rusd_api::timeouts::until;
-use rusd_api::{Api, Caller, Part, PartMemory};
+use rusd_api::{Api, Caller, Part, PartMemory, Rpc};
 use rusd_net::listen::memory::{Full, Reserved, SMALL_BYTES, Share};
 use rusd_net::listen::own_task;
 use rusd_proto::EtcdError;
-use rusd_proto::{etcdserverpb::*, v3electionpb::*, v3lockpb::*};
+use rusd_proto::codec::CountingCodec;
+use rusd_proto::etcdserverpb::*;
+use rusd_proto::health::HealthCheckRequest;
+use rusd_proto::v3electionpb::LeaderRequest;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tokio_stream::StreamExt;
 use tonic::{Request, Response, Status, Streaming};
+use tower::service_fn;
 
 /// How long after its deadline a call is given up here. Once its message has been read, its answer at the deadline
 /// itself comes from [`Api`], which counts it.
@@ -28,7 +34,7 @@ const SHORT_TXN_PARTS_MAX: usize = 16;
 /// The services as one call sees them.
 #[derive(Debug)]
 pub(super) struct Services {
-    pub(super) api: Arc<Api>,
+    api: Arc<Api>,
     caller: Caller,
     share: Arc<Share>,
     /// Set once all further waits of the call enforce its deadline themselves.
@@ -124,20 +130,15 @@ impl Services {
     }
 
     /// The response of a call that streams whole messages.
-    pub(super) fn sent<M: Records + Unpin + 'static>(
+    fn sent<M: Records + Unpin + 'static>(
         &self,
         answers: Result<
             impl Stream<Item = Result<M, EtcdError>> + Send + Unpin + 'static,
             EtcdError,
         >,
-    ) -> Result<Response<Messages<M>>, Status> {
+    ) -> Result<Response<Messages>, Status> {
         let parts = answers.map_err(status)?.map(|answer| answer.map(Part::own));
         Ok(streams::response(self.share.clone(), parts))
-    }
-
-    /// Takes a request apart: who asks, and what.
-    pub(super) fn received<M>(&self, request: Request<M>) -> (Caller, M) {
-        (self.caller.clone(), request.into_inner())
     }
 }
 
@@ -161,189 +162,153 @@ fn is_short(txn: &TxnRequest) -> bool {
         && txn.success.iter().chain(&txn.failure).all(is_one_key)
 }
 
-/// A service: its unary calls that only pass a request on, the types of its streams, and its other handlers.
-macro_rules! service {
-    (
-        $service:path { $($method:ident: $request:ident -> $response:ident;)* }
-        $(type $stream:ident = $messages:ty;)*
-        $(handlers! $handlers:tt)?
-    ) => {
-        impl $service for Services {
-            $(type $stream = $messages;)*
-            handlers! {$(
-                fn $method(services, request: $request) -> $response {
-                    let (caller, request) = services.received(request);
-                    services.api.$method(&caller, request).await.map(Response::new).map_err(status)
-                }
-            )*}
-            $(handlers! $handlers)?
+impl Services {
+    /// Reads the messages of a call, and passes them to its function.
+    pub(super) fn answer(
+        self: Arc<Self>,
+        rpc: Rpc,
+        framing: Framing,
+        request: http::Request<Received>,
+    ) -> Answer {
+        macro_rules! served {
+            ($kind:ident, $codec:expr, |$message:ident| $answer:expr) => {
+                Box::pin(async move {
+                    let service = service_fn(|it: Request<_>| {
+                        let $message = it.into_inner();
+                        $answer
+                    });
+                    Ok(framing.server($codec).$kind(service, request).await)
+                })
+            };
+            ($kind:ident, $function:ident) => {
+                served!($kind, CountingCodec::default(), |message| self
+                    .$function(message))
+            };
         }
-    };
-}
-
-service! {
-    kv_server::Kv {
-        compact: CompactionRequest -> CompactionResponse;
-    }
-
-    type RangeStreamStream = Messages<RangeStreamResponse>;
-
-    handlers! {
-        // These four start on the task of their connection. Their futures are pinned here because an async function
-        // that takes one by value holds it twice, and every call would copy both.
-
-        fn put(services, request: PutRequest) -> PutResponse {
-            let (caller, request) = (services.caller_with_deadline(), request.into_inner());
-            services.large(services.api.put_bytes(&request), pin!(services.api.put(caller, request))).await
-        }
-
-        fn range(services, request: RangeRequest) -> RangeResponse {
-            let (caller, request) = (services.caller_with_deadline(), request.into_inner());
-            if !request.range_end.is_empty() {
-                own_task().await;
-            }
-            let reply_bytes = services.api.range_bytes(&request);
-            if Api::is_list(&request, reply_bytes) {
-                return Box::pin(services.list(request, reply_bytes)).await;
-            }
-            services.large(reply_bytes, pin!(services.api.range(caller, request))).await
-        }
-
-        fn txn(services, request: TxnRequest) -> TxnResponse {
-            let (caller, request) = (services.caller_with_deadline(), request.into_inner());
-            if !is_short(&request) {
-                own_task().await;
-            }
-            services.large(services.api.txn_bytes(&request), pin!(services.api.txn(caller, request))).await
-        }
-
-        fn delete_range(services, request: DeleteRangeRequest) -> DeleteRangeResponse {
-            let (caller, request) = (services.caller_with_deadline(), request.into_inner());
-            if !request.range_end.is_empty() {
-                own_task().await;
-            }
-            services.large(services.api.delete_bytes(&request), pin!(services.api.delete_range(caller, request))).await
-        }
-
-        fn range_stream(services, request: RangeRequest) -> Messages<RangeStreamResponse> {
-            let (caller, request) = services.received(request);
-            let reserved = services.reserve(services.api.chunk_bytes(&request)).await?;
-            let chunks = services.api.range_stream(&caller, request).await.map_err(status)?;
-            let memory = move || reserved.clone().map_or(PartMemory::Own, PartMemory::Reserved);
-            Ok(streams::response(services.share.clone(), chunks.map(move |chunk| Ok(Part::whole(chunk?, memory())))))
+        match rpc {
+            Rpc::Range => served!(unary, range),
+            Rpc::Put => served!(unary, put),
+            Rpc::DeleteRange => served!(unary, delete_range),
+            Rpc::Txn => served!(unary, txn),
+            Rpc::RangeStream => served!(server_streaming, range_stream),
+            Rpc::Snapshot => served!(server_streaming, snapshot),
+            Rpc::Observe => served!(server_streaming, observe),
+            Rpc::HealthWatch => served!(server_streaming, health_watch),
+            Rpc::Watch => served!(streaming, watch),
+            Rpc::LeaseKeepAlive => served!(streaming, lease_keep_alive),
+            _ => served!(unary, Marshalled, |message| self.unary(rpc, message)),
         }
     }
-}
 
-service! {
-    watch_server::Watch {}
+    /// Any call that has a handler.
+    async fn unary(&self, rpc: Rpc, request: Bytes) -> Result<Response<Box<dyn Reply>>, Status> {
+        let handler = rpc
+            .handler()
+            .ok_or_else(|| Status::unimplemented(rpc.path()))?;
+        let reply = handler(&self.api, &self.caller, request);
+        // tonic gives the same code and text for a typed message.
+        let reply = reply.map_err(|invalid| Status::internal(invalid.to_string()))?;
+        reply.await.map(Response::new).map_err(status)
+    }
 
-    type WatchStream = Messages<WatchResponse>;
+    // These four start on the task of their connection. Their futures are pinned here because an async function
+    // that takes one by value holds it twice, and every call would copy both.
 
-    handlers! {
-        fn watch(services, request: Streaming<WatchRequest>) -> Messages<WatchResponse> {
-            let (caller, requests) = services.received(request);
-            let answers = services.api.watch(&caller, requests.map(|request| request.map_err(error))).await;
-            let parts = answers.map_err(status)?.in_parts(services.share.clone(), 1, None);
-            Ok(streams::light_response(services.share.clone(), parts))
+    async fn put(&self, request: PutRequest) -> Result<Response<PutResponse>, Status> {
+        let caller = self.caller_with_deadline();
+        self.large(
+            self.api.put_bytes(&request),
+            pin!(self.api.put(caller, request)),
+        )
+        .await
+    }
+
+    async fn range(&self, request: RangeRequest) -> Result<Response<RangeResponse>, Status> {
+        let caller = self.caller_with_deadline();
+        if !request.range_end.is_empty() {
+            own_task().await;
         }
-    }
-}
-
-service! {
-    lease_server::Lease {
-        lease_grant: LeaseGrantRequest -> LeaseGrantResponse;
-        lease_revoke: LeaseRevokeRequest -> LeaseRevokeResponse;
-        lease_time_to_live: LeaseTimeToLiveRequest -> LeaseTimeToLiveResponse;
-        lease_leases: LeaseLeasesRequest -> LeaseLeasesResponse;
-    }
-
-    type LeaseKeepAliveStream = Messages<LeaseKeepAliveResponse>;
-
-    handlers! {
-        fn lease_keep_alive(services, request: Streaming<LeaseKeepAliveRequest>) -> Messages<LeaseKeepAliveResponse> {
-            let (caller, requests) = services.received(request);
-            let requests = requests.map(|request| request.map_err(error));
-            services.sent(services.api.lease_keep_alive(&caller, requests).await)
+        let reply_bytes = self.api.range_bytes(&request);
+        if Api::is_list(&request, reply_bytes) {
+            return Box::pin(self.list(request, reply_bytes)).await;
         }
-    }
-}
-
-service! {
-    cluster_server::Cluster {
-        member_list: MemberListRequest -> MemberListResponse;
-        member_add: MemberAddRequest -> MemberAddResponse;
-        member_remove: MemberRemoveRequest -> MemberRemoveResponse;
-        member_update: MemberUpdateRequest -> MemberUpdateResponse;
-        member_promote: MemberPromoteRequest -> MemberPromoteResponse;
-    }
-}
-
-service! {
-    maintenance_server::Maintenance {
-        alarm: AlarmRequest -> AlarmResponse;
-        status: StatusRequest -> StatusResponse;
-        defragment: DefragmentRequest -> DefragmentResponse;
-        hash: HashRequest -> HashResponse;
-        hash_kv: HashKvRequest -> HashKvResponse;
-        move_leader: MoveLeaderRequest -> MoveLeaderResponse;
-        downgrade: DowngradeRequest -> DowngradeResponse;
+        self.large(reply_bytes, pin!(self.api.range(caller, request)))
+            .await
     }
 
-    type SnapshotStream = Messages<SnapshotResponse>;
-
-    handlers! {
-        fn snapshot(services, request: SnapshotRequest) -> Messages<SnapshotResponse> {
-            let (caller, request) = services.received(request);
-            services.sent(services.api.snapshot(&caller, request).await)
+    async fn txn(&self, request: TxnRequest) -> Result<Response<TxnResponse>, Status> {
+        let caller = self.caller_with_deadline();
+        if !is_short(&request) {
+            own_task().await;
         }
-    }
-}
-
-service! {
-    auth_server::Auth {
-        auth_enable: AuthEnableRequest -> AuthEnableResponse;
-        auth_disable: AuthDisableRequest -> AuthDisableResponse;
-        auth_status: AuthStatusRequest -> AuthStatusResponse;
-        authenticate: AuthenticateRequest -> AuthenticateResponse;
-        user_add: AuthUserAddRequest -> AuthUserAddResponse;
-        user_get: AuthUserGetRequest -> AuthUserGetResponse;
-        user_list: AuthUserListRequest -> AuthUserListResponse;
-        user_delete: AuthUserDeleteRequest -> AuthUserDeleteResponse;
-        user_change_password: AuthUserChangePasswordRequest -> AuthUserChangePasswordResponse;
-        user_grant_role: AuthUserGrantRoleRequest -> AuthUserGrantRoleResponse;
-        user_revoke_role: AuthUserRevokeRoleRequest -> AuthUserRevokeRoleResponse;
-        role_add: AuthRoleAddRequest -> AuthRoleAddResponse;
-        role_get: AuthRoleGetRequest -> AuthRoleGetResponse;
-        role_list: AuthRoleListRequest -> AuthRoleListResponse;
-        role_delete: AuthRoleDeleteRequest -> AuthRoleDeleteResponse;
-        role_grant_permission: AuthRoleGrantPermissionRequest -> AuthRoleGrantPermissionResponse;
-        role_revoke_permission: AuthRoleRevokePermissionRequest -> AuthRoleRevokePermissionResponse;
-    }
-}
-
-service! {
-    lock_server::Lock {
-        lock: LockRequest -> LockResponse;
-        unlock: UnlockRequest -> UnlockResponse;
-    }
-}
-
-service! {
-    election_server::Election {
-        campaign: CampaignRequest -> CampaignResponse;
-        proclaim: ProclaimRequest -> ProclaimResponse;
-        leader: LeaderRequest -> LeaderResponse;
-        resign: ResignRequest -> ResignResponse;
+        self.large(
+            self.api.txn_bytes(&request),
+            pin!(self.api.txn(caller, request)),
+        )
+        .await
     }
 
-    type ObserveStream = Messages<LeaderResponse>;
-
-    handlers! {
-        fn observe(services, request: LeaderRequest) -> Messages<LeaderResponse> {
-            let (caller, request) = services.received(request);
-            services.sent(services.api.observe(&caller, request).await)
+    async fn delete_range(
+        &self,
+        request: DeleteRangeRequest,
+    ) -> Result<Response<DeleteRangeResponse>, Status> {
+        let caller = self.caller_with_deadline();
+        if !request.range_end.is_empty() {
+            own_task().await;
         }
+        self.large(
+            self.api.delete_bytes(&request),
+            pin!(self.api.delete_range(caller, request)),
+        )
+        .await
+    }
+
+    async fn range_stream(&self, request: RangeRequest) -> Result<Response<Messages>, Status> {
+        let reserved = self.reserve(self.api.chunk_bytes(&request)).await?;
+        let chunks = self
+            .api
+            .range_stream(&self.caller, request)
+            .await
+            .map_err(status)?;
+        let memory = move || {
+            reserved
+                .clone()
+                .map_or(PartMemory::Own, PartMemory::Reserved)
+        };
+        let parts = chunks.map(move |chunk| Ok(Part::whole(chunk?, memory())));
+        Ok(streams::response(self.share.clone(), parts))
+    }
+
+    async fn snapshot(&self, request: SnapshotRequest) -> Result<Response<Messages>, Status> {
+        self.sent(self.api.snapshot(&self.caller, request).await)
+    }
+
+    async fn observe(&self, request: LeaderRequest) -> Result<Response<Messages>, Status> {
+        self.sent(self.api.observe(&self.caller, request).await)
+    }
+
+    async fn health_watch(
+        &self,
+        request: HealthCheckRequest,
+    ) -> Result<Response<Messages>, Status> {
+        self.sent(self.api.health_watch(&self.caller, request).await)
+    }
+
+    async fn watch(&self, requests: Streaming<WatchRequest>) -> Result<Response<Messages>, Status> {
+        let requests = requests.map(|request| request.map_err(error));
+        let answers = self.api.watch(&self.caller, requests).await;
+        let parts = answers
+            .map_err(status)?
+            .in_parts(self.share.clone(), 1, None);
+        Ok(streams::light_response(self.share.clone(), parts))
+    }
+
+    async fn lease_keep_alive(
+        &self,
+        requests: Streaming<LeaseKeepAliveRequest>,
+    ) -> Result<Response<Messages>, Status> {
+        let requests = requests.map(|request| request.map_err(error));
+        self.sent(self.api.lease_keep_alive(&self.caller, requests).await)
     }
 }
 

@@ -30,7 +30,7 @@ const PREFIX_BYTES: usize = 5;
 const TINY_BYTES: usize = 1 << 10;
 
 /// What tonic gets in place of the messages.
-pub(super) type Messages<M> = tokio_stream::Empty<Result<M, Status>>;
+pub(super) type Messages = tokio_stream::Empty<Result<(), Status>>;
 
 /// Makes the body, given whether the response is compressed.
 type MakeBody = Box<dyn FnOnce(bool) -> Body + Send>;
@@ -43,7 +43,7 @@ struct Bypass(Arc<Mutex<Option<MakeBody>>>);
 pub(super) fn response<M: Records + Unpin + 'static>(
     share: Arc<Share>,
     parts: impl Stream<Item = Result<Part<M>, EtcdError>> + Send + Unpin + 'static,
-) -> Response<Messages<M>> {
+) -> Response<Messages> {
     placed_response(share, parts, None)
 }
 
@@ -51,7 +51,7 @@ pub(super) fn response<M: Records + Unpin + 'static>(
 pub(super) fn light_response<M: Records + Unpin + 'static>(
     share: Arc<Share>,
     parts: impl Stream<Item = Result<Part<M>, EtcdError>> + Send + Unpin + 'static,
-) -> Response<Messages<M>> {
+) -> Response<Messages> {
     placed_response(share, parts, Some(Bursts::default()))
 }
 
@@ -59,7 +59,7 @@ fn placed_response<M: Records + Unpin + 'static>(
     share: Arc<Share>,
     parts: impl Stream<Item = Result<Part<M>, EtcdError>> + Send + Unpin + 'static,
     bursts: Option<Bursts>,
-) -> Response<Messages<M>> {
+) -> Response<Messages> {
     let make = move |is_compressed: bool| {
         Body::new(Encoding {
             parts,

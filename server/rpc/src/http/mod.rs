@@ -12,6 +12,7 @@ pub use origins::Origins;
 pub use origins::refuse_rebound_page;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use health::{Probe, Query};
 use http::header::{ALLOW, CONTENT_TYPE, LOCATION, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
@@ -109,58 +110,62 @@ impl Http {
     }
 
     /// Answers a request.
-    pub async fn call(
-        &self,
+    pub fn call<'a>(
+        &'a self,
         mut request: Request<Incoming>,
-        client: &Client,
+        client: &'a Client,
         call: Arc<Call>,
-    ) -> Sent {
-        // A call may stay for long, and its head with it, which no bound on memory counts.
-        if head_bytes(&request) > SMALL_BYTES {
-            let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
-            return sent(text(status, "the headers are too large\n"), call);
-        }
-        // Against DNS rebinding, which TLS rules out by itself (P-07).
-        if self.surface == Surface::Client
-            && !client.peer.is_secure
-            && !self.origins.host_allowed(&request)
-        {
-            let refusal = text(
-                StatusCode::MISDIRECTED_REQUEST,
-                "the host is not in --host-whitelist\n",
-            );
-            return sent(refusal, call);
-        }
-        // `--cors` does not apply here: no other site may use the console.
-        if self.serves_console()
-            && rusd_console::is_console_path(request.uri().path())
-            && let Some(api) = self.api.get()
-        {
-            let response = console::answer(request, api.context(), &self.origins, &client.peer);
-            return sent(Box::pin(response).await, call);
-        }
-        let origin = request.headers().get(http::header::ORIGIN).cloned();
-        let api = self.api.get();
-        let is_gateway = self.has_gateway && gateway::below_prefix(request.uri().path()).is_some();
-        let is_own = |name: &str| {
-            let context = api.map(|api| api.context());
-            self.origins.is_own_name(name, &client.peer, context)
-        };
-        let mut response = if request.method() == Method::OPTIONS && self.surface == Surface::Client
-        {
-            sent(Response::default(), call)
-        } else if let Some(refusal) = self.origins.refuse_page(&request, is_gateway, is_own) {
-            sent(refusal, call)
-        } else if is_gateway && let Some(api) = api {
-            self.origins.remove_foreign_cookies(request.headers_mut());
-            gateway::answer(api, request, client, call).await
-        } else {
-            sent(self.route(&request).await, call)
-        };
-        if self.surface == Surface::Client {
-            self.origins.allow(origin, &mut response);
-        }
-        response
+    ) -> BoxFuture<'a, Sent> {
+        Box::pin(async move {
+            // A call may stay for long, and its head with it, which no bound on memory counts.
+            if head_bytes(&request) > SMALL_BYTES {
+                let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
+                return sent(text(status, "the headers are too large\n"), call);
+            }
+            // Against DNS rebinding, which TLS rules out by itself (P-07).
+            if self.surface == Surface::Client
+                && !client.peer.is_secure
+                && !self.origins.host_allowed(&request)
+            {
+                let refusal = text(
+                    StatusCode::MISDIRECTED_REQUEST,
+                    "the host is not in --host-whitelist\n",
+                );
+                return sent(refusal, call);
+            }
+            // `--cors` does not apply here: no other site may use the console.
+            if self.serves_console()
+                && rusd_console::is_console_path(request.uri().path())
+                && let Some(api) = self.api.get()
+            {
+                let response = console::answer(request, api.context(), &self.origins, &client.peer);
+                return sent(Box::pin(response).await, call);
+            }
+            let origin = request.headers().get(http::header::ORIGIN).cloned();
+            let api = self.api.get();
+            let is_gateway =
+                self.has_gateway && gateway::below_prefix(request.uri().path()).is_some();
+            let is_own = |name: &str| {
+                let context = api.map(|api| api.context());
+                self.origins.is_own_name(name, &client.peer, context)
+            };
+            let mut response = if request.method() == Method::OPTIONS
+                && self.surface == Surface::Client
+            {
+                sent(Response::default(), call)
+            } else if let Some(refusal) = self.origins.refuse_page(&request, is_gateway, is_own) {
+                sent(refusal, call)
+            } else if is_gateway && let Some(api) = api {
+                self.origins.remove_foreign_cookies(request.headers_mut());
+                gateway::answer(api, request, client, call).await
+            } else {
+                sent(self.route(&request).await, call)
+            };
+            if self.surface == Surface::Client {
+                self.origins.allow(origin, &mut response);
+            }
+            response
+        })
     }
 
     /// `--enable-pprof`.

@@ -104,7 +104,7 @@ impl Gate {
             let is_ticking = std::mem::replace(&mut state.is_ticking, true);
             self.give_turns(state);
             if !is_ticking {
-                tokio::spawn(Ticker(Some(self.clone())).run());
+                rusd_messages::spawn(Ticker(Some(self.clone())).run());
             }
             Waiter { gate: self, turn }
         };

@@ -7,6 +7,7 @@ use super::table::{ConnectionTable, Open};
 use super::watchers::Watchers;
 use super::window::{self, Epoch};
 use crate::call::Encoded;
+use crate::observe::slow::Asked;
 use crate::{Api, Caller, Client, ConnectionId, Peer};
 use prost::Message;
 use rusd_proto::{Code, EtcdError};
@@ -180,15 +181,15 @@ impl Api {
         &self,
         caller: &Caller,
         (ended, took): (Instant, Duration),
-        bytes_in: impl FnOnce() -> usize,
-        answer: Result<Option<&impl Encoded>, &EtcdError>,
+        asked: &dyn Asked,
+        answer: Result<Option<&dyn Encoded>, &EtcdError>,
     ) {
         let Some(epoch) = self.usage.meter.epoch(ended) else {
             return;
         };
         let traffic = Traffic {
             requests: 1,
-            bytes_in: bytes_in() as u64,
+            bytes_in: asked.size_bytes() as u64,
             bytes_out: answer.ok().flatten().map_or(0, Encoded::encoded_bytes) as u64,
             micros: took.as_micros() as u64,
             rejections: answer.is_err_and(is_rejection).into(),
@@ -202,8 +203,8 @@ impl Api {
 
     /// Counts a call that a transport has refused for lack of memory.
     pub fn count_overload(&self, caller: &Caller) {
-        let refusal = Err::<Option<&()>, _>(&EtcdError::TooManyRequests);
-        self.count_call(caller, (Instant::now(), Duration::ZERO), || 0, refusal);
+        let refusal = Err(&EtcdError::TooManyRequests);
+        self.count_call(caller, (Instant::now(), Duration::ZERO), &(), refusal);
     }
 
     /// Counts the messages of a stream for the client that opened it.

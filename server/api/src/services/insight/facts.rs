@@ -3,6 +3,7 @@
 use super::{Observe, locked, scrape};
 use crate::Api;
 use crate::services::maintenance::Maintenance;
+use futures_util::future::BoxFuture;
 use futures_util::future::{OptionFuture, join_all, join4};
 use rusd_command_line::FileKind;
 use rusd_doctor::facts::{Details, Facts};
@@ -84,56 +85,59 @@ impl CertificateFile {
 
 impl Api {
     /// None until [`Api::start_insight`], and while the process stops.
-    pub async fn facts(&self) -> Option<Facts> {
-        let (setup, peers) = self.insight.started.get()?;
-        let tokens = OptionFuture::from(self.steering.get().map(|it| it.other_tokens()));
-        let (problem, dead_peer_urls, dials, other_tokens) = join4(
-            self.problem(),
-            self.dead_peer_urls(setup, &**peers),
-            peers.dial_peers(),
-            tokens,
-        )
-        .await;
-        let files = setup.certificates.clone();
-        let collect = move || {
-            let chains = files.into_iter().map(CertificateFile::read).collect();
-            (
-                scrape(&metric_prefixes()),
-                Counts::of(&scrape(recent::METRICS)),
-                chains,
+    pub fn facts(&self) -> BoxFuture<'_, Option<Facts>> {
+        Box::pin(async move {
+            let (setup, peers) = self.insight.started.get()?;
+            let tokens = OptionFuture::from(self.steering.get().map(|it| it.other_tokens()));
+            let (problem, dead_peer_urls, dials, other_tokens) = join4(
+                self.problem(),
+                self.dead_peer_urls(setup, &**peers),
+                peers.dial_peers(),
+                tokens,
             )
-        };
-        // Totals that are older than the window's would look like a restart of the counters.
-        let window = locked(&self.insight.samples).window.clone();
-        let (metrics, totals, chains) = tokio::task::spawn_blocking(collect).await.ok()?;
-        let totals = self.policies.add_rejections(totals);
-        let mut details = setup.examine_directories().await;
-        let mut recent = window.recent(self.insight.created.elapsed(), &totals);
-        if recent.has_refusals() {
-            recent = recent.with_rejected_client(self.most_rejected_client().await);
-        }
-        details.recent = Some(recent);
-        details.quotas = Some(self.policies.fullest_quotas(&*self.context.views.load()));
-        details.dead_peer_urls = Some(dead_peer_urls);
-        details.peer_faults = peers.peer_faults();
-        (details.undialable, details.knows_admission) = (dials.undialable, true);
-        (details.tls_refusals, details.tls_unverified) = (Some(dials.refusals), dials.unverified);
-        details.open_names = peers.unsigned_members();
-        details.other_tokens = other_tokens.unwrap_or_default();
-        details.membership = self.steering.get().map(|it| it.status());
-        details.settings.clone_from(&setup.settings);
-        details.node.clone_from(&setup.node);
-        let exposure = (!self.context.auth_enabled()).then_some(setup.exposure);
-        let probe = Probe {
-            endpoint: String::new(),
-            status: Maintenance::of(&self.context).status(),
-            health: problem.map_or(Ok(()), Err),
-            metrics: Ok(metrics),
-            command_line: Ok(setup.command_line.clone()),
-            kind: Some("rusd"),
-            exposure: Some(exposure.unwrap_or_default()),
-        };
-        Some(Facts::new(probe, chains, details))
+            .await;
+            let files = setup.certificates.clone();
+            let collect = move || {
+                let chains = files.into_iter().map(CertificateFile::read).collect();
+                (
+                    scrape(&metric_prefixes()),
+                    Counts::of(&scrape(recent::METRICS)),
+                    chains,
+                )
+            };
+            // Totals that are older than the window's would look like a restart of the counters.
+            let window = locked(&self.insight.samples).window.clone();
+            let (metrics, totals, chains) = tokio::task::spawn_blocking(collect).await.ok()?;
+            let totals = self.policies.add_rejections(totals);
+            let mut details = setup.examine_directories().await;
+            let mut recent = window.recent(self.insight.created.elapsed(), &totals);
+            if recent.has_refusals() {
+                recent = recent.with_rejected_client(self.most_rejected_client().await);
+            }
+            details.recent = Some(recent);
+            details.quotas = Some(self.policies.fullest_quotas(&*self.context.views.load()));
+            details.dead_peer_urls = Some(dead_peer_urls);
+            details.peer_faults = peers.peer_faults();
+            (details.undialable, details.knows_admission) = (dials.undialable, true);
+            (details.tls_refusals, details.tls_unverified) =
+                (Some(dials.refusals), dials.unverified);
+            details.open_names = peers.unsigned_members();
+            details.other_tokens = other_tokens.unwrap_or_default();
+            details.membership = self.steering.get().map(|it| it.status());
+            details.settings.clone_from(&setup.settings);
+            details.node.clone_from(&setup.node);
+            let exposure = (!self.context.auth_enabled()).then_some(setup.exposure);
+            let probe = Probe {
+                endpoint: String::new(),
+                status: Maintenance::of(&self.context).status(),
+                health: problem.map_or(Ok(()), Err),
+                metrics: Ok(metrics),
+                command_line: Ok(setup.command_line.clone()),
+                kind: Some("rusd"),
+                exposure: Some(exposure.unwrap_or_default()),
+            };
+            Some(Facts::new(probe, chains, details))
+        })
     }
 
     /// Tries each recorded URL that is not that of a listener. A name or a proxy may still lead to one.

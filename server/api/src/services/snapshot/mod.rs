@@ -86,7 +86,7 @@ impl Api {
                 .clone()
                 .try_reserve_owned()
                 .map_err(|_| EtcdError::Stopped)?;
-            tokio::spawn(async move {
+            rusd_messages::spawn(async move {
                 let auth = Authorizer::of(&context);
                 let is_root = || auth.check_again(&mut proven, |may| may.root());
                 let end = tokio::select! {

@@ -13,7 +13,7 @@ pub use responses::Responses;
 
 use crate::auth::Authorizer;
 use crate::consensus::Consensus;
-use crate::context::{Limits, WatchPorts, refused};
+use crate::context::{Limits, WatchPorts, refused, stopped};
 use crate::observe::metrics::Received;
 use crate::observe::observed::Observed;
 use crate::observe::usage::Creating;
@@ -98,7 +98,7 @@ impl Api {
         hub.open
             .send_while_polled(key.client.0, key.connection.0, OpenStream { stream, sink })
             .await
-            .map_err(refused)?;
+            .map_err(stopped)?;
         let usage = self.usage.watches(caller);
         let ranges = self.streams.ranges.clone();
         let permit = Arc::new(Permit::new(context.clone(), ranges, caller.clone()));
@@ -132,7 +132,7 @@ fn wake_streams_from_here(hub: &WatchPorts) {
     let Some(queue) = hub.wakes.lock().ok().and_then(|mut it| it.take()) else {
         return;
     };
-    tokio::spawn(async move {
+    rusd_messages::spawn(async move {
         while let Ok(wake) = queue.recv_async().await {
             wake.open().wakers.into_iter().for_each(Waker::wake);
         }
@@ -291,7 +291,7 @@ async fn refusal(
     let verdict = Authorizer::of(context)
         .authorize(caller, |may| may_watch(may, &create.key, &create.range_end));
     let verdict = verdict.await.and_then(|who| permit.prove().map(|()| who));
-    observed.end(verdict.as_ref());
+    observed.end(verdict.as_ref().map(|it| it as _));
     Ok(verdict.err().map(|error| match error {
         _ if create.start_revision < 0 => WatchRefusal::NegativeRevision,
         EtcdError::InvalidAuthToken => WatchRefusal::InvalidAuthToken,

@@ -4,7 +4,7 @@ use super::tunnel::{AUTHORIZE, REVISION, prefixed, revision};
 use super::{Link, Requests, Responses};
 use crate::grpc::metadata::Metadata;
 use crate::grpc::status::{error, status};
-use crate::grpc::{Connection, Sent};
+use crate::grpc::{Connection, Sent, for_listener};
 use bytes::{Buf, Bytes};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use http::header::CONTENT_TYPE;
@@ -14,7 +14,7 @@ use http_body_util::StreamBody;
 use hyper::body::Incoming;
 use rusd_api::{CallType, Rpc, refusal};
 use rusd_net::listen::memory::{Call, Receiving, Reserved, Sending, Share};
-use rusd_net::listen::own_task;
+use rusd_net::listen::{Answer, own_task};
 use rusd_proto::EtcdError;
 use std::sync::Arc;
 use tonic::body::Body;
@@ -23,7 +23,21 @@ use tonic::{Status, Streaming};
 
 impl Connection {
     /// Answers a client's call while [`Relay::is_needed`](super::Relay::is_needed).
-    pub async fn relay(
+    pub fn call_relaying(
+        &self,
+        link: Arc<Link>,
+        request: Request<Incoming>,
+        call: Arc<Call>,
+    ) -> Answer {
+        for_listener(self.clone().relay(link, request, call))
+    }
+
+    /// Answers a call that a peer has relayed. It is never relayed again.
+    pub fn call_relayed(&self, request: Request<Incoming>, call: Arc<Call>) -> Answer {
+        for_listener(self.clone().respond_to_relayed(request, call))
+    }
+
+    async fn relay(
         self,
         link: Arc<Link>,
         request: Request<Incoming>,
@@ -62,8 +76,7 @@ impl Connection {
         Sending::response(response, call, true)
     }
 
-    /// Answers a call that a peer has relayed. It is never relayed again.
-    pub async fn respond_to_relayed(
+    async fn respond_to_relayed(
         self,
         request: Request<Incoming>,
         call: Arc<Call>,

@@ -73,7 +73,7 @@ impl Relay {
         });
         relay.api.set_detour(Arc::<Self>::downgrade(&relay));
         let running = relay.clone();
-        tokio::spawn(async move {
+        rusd_messages::spawn(async move {
             loop {
                 running.api.relay_through_next_fault().await;
                 running.ended.notify_waiters();

@@ -80,7 +80,7 @@ impl Tunnel {
             .max_header_list_size(HEADERS_BYTES_MAX)
             .handshake(TokioIo::new(io));
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
-        tokio::spawn(async move {
+        rusd_messages::spawn(async move {
             tokio::select! {
                 _closed = connection => {}
                 () = meanwhile.then(|()| std::future::pending()) => {}

@@ -147,7 +147,7 @@ impl Exchange {
         let (rpc, mut caller) = (self.route.rpc, self.caller.clone());
         match link.route(rpc, &mut caller).await {
             Ok(Some(tunnel)) => relayed::answer((link, tunnel), rpc, &caller, call, requests).await,
-            Ok(None) => (self.route.handler)(&self.api, &caller, call, requests).await,
+            Ok(None) => self.route.answer(&self.api, &caller, call, requests).await,
             Err(error) => relayed::refused(rpc, error),
         }
     }
@@ -157,7 +157,11 @@ impl Exchange {
         let bytes_max = self.api.context().limits.max_request_bytes + TRANSPORT_OVERHEAD_BYTES;
         let requests = Requests::new(text, method, bytes_max, call.share().clone());
         let answer = match &self.link {
-            None => (self.route.handler)(&self.api, &self.caller, &call, requests).await?,
+            None => {
+                self.route
+                    .answer(&self.api, &self.caller, &call, requests)
+                    .await?
+            }
             Some(link) => self.relay(link, &call, requests).boxed().await?,
         };
         let replies = Replies {

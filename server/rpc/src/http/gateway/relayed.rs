@@ -1,11 +1,12 @@
 //! A call of the gateway that another member answers. This member still translates the JSON.
 
 use super::before;
-use super::replies::{Answer, Reply, reserve};
+use super::replies::{Answer, reserve};
 use super::requests::Requests;
 use crate::grpc::relay::{self, Link, Responses, Tunnel};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
+use rusd_api::marshalled::Reply;
 use rusd_api::{CallType, Caller, Part, PartMemory, REPLY_COPIES_MAX, Rpc, check_reply};
 use rusd_net::listen::memory::{Call, Share};
 use rusd_proto::EtcdError;

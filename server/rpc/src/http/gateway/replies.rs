@@ -11,6 +11,7 @@ use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use prost::Message;
 use prost_reflect::MethodDescriptor;
+use rusd_api::marshalled::Reply;
 use rusd_api::watch::Responses;
 use rusd_api::{Answers, Part, PartMemory, REPLY_COPIES_MAX, TextBytes, check_reply};
 use rusd_net::listen::memory::{Call, Full, Held, Reserved, SMALL_BYTES};
@@ -36,22 +37,6 @@ enum Form {
     FirstPart { events_text_bytes: u64 },
     /// A further part.
     NextPart { is_last: bool },
-}
-
-/// A response of any type, so that what follows is compiled once.
-pub(super) trait Reply: Send {
-    fn size_bytes(&self) -> usize;
-    fn marshal(self: Box<Self>) -> Bytes;
-}
-
-impl<M: Message> Reply for M {
-    fn size_bytes(&self) -> usize {
-        self.encoded_len()
-    }
-
-    fn marshal(self: Box<Self>) -> Bytes {
-        self.encode_to_vec().into()
-    }
 }
 
 /// What a call has come to.

@@ -1,5 +1,6 @@
 //! The paths below `/v3/`, and the function of [`Api`] that each leads to.
 
+use super::errors::{internal, invalid};
 use super::replies::{Answer, check_text, reserve};
 use super::requests::Requests;
 use super::{before, json};
@@ -12,6 +13,7 @@ use rusd_proto::EtcdError;
 use std::sync::Arc;
 
 type Handler = for<'a> fn(
+    Rpc,
     &'a Arc<Api>,
     &'a Caller,
     &'a Call,
@@ -22,7 +24,7 @@ type Handler = for<'a> fn(
 #[derive(Clone, Copy)]
 pub(super) struct Route {
     pub(super) rpc: Rpc,
-    pub(super) handler: Handler,
+    handler: Handler,
 }
 
 impl Route {
@@ -31,26 +33,45 @@ impl Route {
         self.rpc.kind()
     }
 
+    /// Answers its call on this member.
+    pub(super) fn answer<'a>(
+        self,
+        api: &'a Arc<Api>,
+        caller: &'a Caller,
+        call: &'a Call,
+        requests: Requests,
+    ) -> BoxFuture<'a, Result<Answer, EtcdError>> {
+        (self.handler)(self.rpc, api, caller, call, requests)
+    }
+
     /// The types of its request and response.
     pub(super) fn method(self) -> Result<&'static MethodDescriptor, EtcdError> {
         json::method(self.rpc)
     }
 }
 
-/// The second function, if there is one, says how large the response will be, and the third whether the request only
+/// Any call that has a [handler](Rpc::handler).
+fn unary<'a>(
+    rpc: Rpc,
+    api: &'a Arc<Api>,
+    caller: &'a Caller,
+    _call: &'a Call,
+    requests: Requests,
+) -> BoxFuture<'a, Result<Answer, EtcdError>> {
+    Box::pin(async move {
+        let no_handler = || internal(format_args!("{} has no handler", rpc.path()));
+        let handler = rpc.handler().ok_or_else(no_handler)?;
+        let (request, _held) = before(caller.deadline, requests.one_encoded()).await??;
+        let reply = handler(api, caller, request).map_err(invalid)?.await?;
+        Ok(Answer::One(reply, None))
+    })
+}
+
+/// A call on keys. The second function says how large the response will be, and the third whether the request only
 /// reads.
-macro_rules! unary {
-    ($method:ident) => {
-        |api, caller, _, requests| {
-            Box::pin(async move {
-                let (request, _held) = before(caller.deadline, requests.one()).await??;
-                let reply = api.$method(caller, request).await?;
-                Ok(Answer::One(Box::new(reply), None))
-            })
-        }
-    };
+macro_rules! on_keys {
     ($method:ident, $reply_bytes:ident, $is_read:expr) => {
-        |api, caller, call, requests| {
+        |_, api, caller, call, requests| {
             Box::pin(async move {
                 let (request, _held) = before(caller.deadline, requests.one()).await??;
                 let reserved = reserve(call, api.$reply_bytes(&request)).await?;
@@ -71,7 +92,7 @@ macro_rules! unary {
 
 macro_rules! server_stream {
     ($method:ident) => {
-        |api, caller, _, requests| {
+        |_, api, caller, _, requests| {
             Box::pin(async move {
                 let (request, _held) = before(caller.deadline, requests.one()).await??;
                 Ok(Answer::many(api.$method(caller, request).await))
@@ -82,7 +103,7 @@ macro_rules! server_stream {
 
 macro_rules! bidi_stream {
     ($method:ident) => {
-        |api, caller, _, requests| {
+        |_, api, caller, _, requests| {
             Box::pin(
                 api.$method(caller, requests.all())
                     .map(Answer::many)
@@ -93,6 +114,7 @@ macro_rules! bidi_stream {
 }
 
 fn watch<'a>(
+    _rpc: Rpc,
     api: &'a Arc<Api>,
     caller: &'a Caller,
     _call: &'a Call,
@@ -103,15 +125,14 @@ fn watch<'a>(
 }
 
 macro_rules! own_routes {
-    ($($service:ident = $full_name:literal, $module:ident::$server:ident {
-        $($rpc:ident = $name:literal, $route:literal,
-            $method:ident as $function:ident: $request:ident -> $response:ident;)*
+    ($($service:ident = $full_name:literal {
+        $($rpc:ident = $name:literal, $route:literal, $function:ident;)*
     })*) => {
         impl Route {
             /// The route at a path below `/v3/rusd/`.
             fn own_at(path: &str) -> Option<Self> {
                 match path {
-                    $($($route => Some(Self { rpc: Rpc::$rpc, handler: unary!($function) }),)*)*
+                    $($($route => Some(Self { rpc: Rpc::$rpc, handler: unary }),)*)*
                     _ => None,
                 }
             }
@@ -143,52 +164,52 @@ macro_rules! routes {
 }
 
 routes! {
-    "kv/range" => Range, unary!(range, range_bytes, |_| true);
-    "kv/put" => Put, unary!(put, put_bytes, |_| false);
-    "kv/deleterange" => DeleteRange, unary!(delete_range, delete_bytes, |_| false);
-    "kv/txn" => Txn, unary!(txn, txn_bytes, rusd_state::kv::txn::is_read_only);
-    "kv/compaction" => Compact, unary!(compact);
+    "kv/range" => Range, on_keys!(range, range_bytes, |_| true);
+    "kv/put" => Put, on_keys!(put, put_bytes, |_| false);
+    "kv/deleterange" => DeleteRange, on_keys!(delete_range, delete_bytes, |_| false);
+    "kv/txn" => Txn, on_keys!(txn, txn_bytes, rusd_state::kv::txn::is_read_only);
+    "kv/compaction" => Compact, unary;
     "watch" => Watch, watch;
-    "lease/grant" => LeaseGrant, unary!(lease_grant);
+    "lease/grant" => LeaseGrant, unary;
     "lease/keepalive" => LeaseKeepAlive, bidi_stream!(lease_keep_alive);
-    "lease/revoke" | "kv/lease/revoke" => LeaseRevoke, unary!(lease_revoke);
-    "lease/timetolive" | "kv/lease/timetolive" => LeaseTimeToLive, unary!(lease_time_to_live);
-    "lease/leases" | "kv/lease/leases" => LeaseLeases, unary!(lease_leases);
-    "cluster/member/add" => MemberAdd, unary!(member_add);
-    "cluster/member/remove" => MemberRemove, unary!(member_remove);
-    "cluster/member/update" => MemberUpdate, unary!(member_update);
-    "cluster/member/list" => MemberList, unary!(member_list);
-    "cluster/member/promote" => MemberPromote, unary!(member_promote);
-    "maintenance/alarm" => Alarm, unary!(alarm);
-    "maintenance/status" => Status, unary!(status);
-    "maintenance/defragment" => Defragment, unary!(defragment);
-    "maintenance/hash" => Hash, unary!(hash);
-    "maintenance/hashkv" => HashKv, unary!(hash_kv);
+    "lease/revoke" | "kv/lease/revoke" => LeaseRevoke, unary;
+    "lease/timetolive" | "kv/lease/timetolive" => LeaseTimeToLive, unary;
+    "lease/leases" | "kv/lease/leases" => LeaseLeases, unary;
+    "cluster/member/add" => MemberAdd, unary;
+    "cluster/member/remove" => MemberRemove, unary;
+    "cluster/member/update" => MemberUpdate, unary;
+    "cluster/member/list" => MemberList, unary;
+    "cluster/member/promote" => MemberPromote, unary;
+    "maintenance/alarm" => Alarm, unary;
+    "maintenance/status" => Status, unary;
+    "maintenance/defragment" => Defragment, unary;
+    "maintenance/hash" => Hash, unary;
+    "maintenance/hashkv" => HashKv, unary;
     "maintenance/snapshot" => Snapshot, server_stream!(snapshot);
-    "maintenance/downgrade" => Downgrade, unary!(downgrade);
-    "maintenance/transfer-leadership" => MoveLeader, unary!(move_leader);
-    "auth/enable" => AuthEnable, unary!(auth_enable);
-    "auth/disable" => AuthDisable, unary!(auth_disable);
-    "auth/status" => AuthStatus, unary!(auth_status);
-    "auth/authenticate" => Authenticate, unary!(authenticate);
-    "auth/user/add" => UserAdd, unary!(user_add);
-    "auth/user/get" => UserGet, unary!(user_get);
-    "auth/user/list" => UserList, unary!(user_list);
-    "auth/user/delete" => UserDelete, unary!(user_delete);
-    "auth/user/grant" => UserGrantRole, unary!(user_grant_role);
-    "auth/user/revoke" => UserRevokeRole, unary!(user_revoke_role);
-    "auth/user/changepw" => UserChangePassword, unary!(user_change_password);
-    "auth/role/add" => RoleAdd, unary!(role_add);
-    "auth/role/get" => RoleGet, unary!(role_get);
-    "auth/role/list" => RoleList, unary!(role_list);
-    "auth/role/delete" => RoleDelete, unary!(role_delete);
-    "auth/role/grant" => RoleGrantPermission, unary!(role_grant_permission);
-    "auth/role/revoke" => RoleRevokePermission, unary!(role_revoke_permission);
-    "lock/lock" => Lock, unary!(lock);
-    "lock/unlock" => Unlock, unary!(unlock);
-    "election/campaign" => Campaign, unary!(campaign);
-    "election/proclaim" => Proclaim, unary!(proclaim);
-    "election/leader" => Leader, unary!(leader);
+    "maintenance/downgrade" => Downgrade, unary;
+    "maintenance/transfer-leadership" => MoveLeader, unary;
+    "auth/enable" => AuthEnable, unary;
+    "auth/disable" => AuthDisable, unary;
+    "auth/status" => AuthStatus, unary;
+    "auth/authenticate" => Authenticate, unary;
+    "auth/user/add" => UserAdd, unary;
+    "auth/user/get" => UserGet, unary;
+    "auth/user/list" => UserList, unary;
+    "auth/user/delete" => UserDelete, unary;
+    "auth/user/grant" => UserGrantRole, unary;
+    "auth/user/revoke" => UserRevokeRole, unary;
+    "auth/user/changepw" => UserChangePassword, unary;
+    "auth/role/add" => RoleAdd, unary;
+    "auth/role/get" => RoleGet, unary;
+    "auth/role/list" => RoleList, unary;
+    "auth/role/delete" => RoleDelete, unary;
+    "auth/role/grant" => RoleGrantPermission, unary;
+    "auth/role/revoke" => RoleRevokePermission, unary;
+    "lock/lock" => Lock, unary;
+    "lock/unlock" => Unlock, unary;
+    "election/campaign" => Campaign, unary;
+    "election/proclaim" => Proclaim, unary;
+    "election/leader" => Leader, unary;
     "election/observe" => Observe, server_stream!(observe);
-    "election/resign" => Resign, unary!(resign);
+    "election/resign" => Resign, unary;
 }
