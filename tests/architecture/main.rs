@@ -12,6 +12,7 @@
 //! memory   bounds come from the memory budget, and refusals are counted
 //! habits   no stubs, no sleeping, no panics outside of an argued list
 //! paths    each path in these tables exists
+//! profiles the shipped programs are fully optimized
 //! public   an item is pub only if another crate needs it
 //! targets  a target that runs no tests has none
 //! irreversible  files are deleted, truncated and moved only where docs/dev/irreversible.md says
@@ -29,6 +30,7 @@ mod layers;
 mod memory;
 mod modules;
 mod paths;
+mod profiles;
 mod public;
 mod purity;
 mod targets;

@@ -1,4 +1,4 @@
-//! The services that rusd has and etcd does not. One table defines their names, gRPC handlers and gateway routes.
+//! The services that rusd has and etcd does not. One table defines their names, functions and gateway routes.
 
 use super::observe::slow::Asked;
 use super::{Api, Caller, Rpc};
