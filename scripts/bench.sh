@@ -40,8 +40,8 @@ check_cost() { # debug or release, flags
     local make binary
     case ${1:-} in
         # Naming a test selects the features that .ci/run builds with.
-        debug) make=(cargo test --workspace --test docs --no-run --locked) binary=target/debug/rusd ;;
-        release) make=(scripts/dist.sh) binary=target/programs/dist/$host_arch/rusd ;;
+        debug) make=(cargo test --workspace --test docs --no-run --locked) binary=${CARGO_TARGET_DIR:-target}/debug/rusd ;;
+        release) make=(scripts/dist.sh) binary=${CARGO_TARGET_DIR:-target}/programs/dist/$host_arch/rusd ;;
         *) echo "usage: $0 cost debug|release [-update REASON]" >&2 && exit 2 ;;
     esac
     require valgrind "the Debian package valgrind"

@@ -123,9 +123,14 @@ step_packaging() {
 step_test() { RUSD_TEST_LONG=1 cargo test --workspace --locked --no-fail-fast; }
 
 step_go() {
-    local status=0
+    local status=0 program
     # These inject faults with LD_PRELOAD, as the explorer does. The shipped programs are static, and ignore it.
     local preloading='TestAKillAtAnyStepLeavesEtcds|TestProbesFailAndSignalsWork|TestRevertSurvivesAKillAtEveryCall'
+    # Tests skip a program that is missing. The proof must not pass without them.
+    for program in target/go-bin/etcd-3.4 target/seaweedfs/bin/weed; do
+        [[ -x $program ]] || { echo "error: $program is missing: see the output of the step prepare" && false; }
+    done
+    scripts/tools.sh helm
     use_server
     test_go_suites 'apiserver explorer helm sweep' "$preloading" || status=1
     export RUSD_BIN=$debug/rusd

@@ -37,6 +37,9 @@ WRAPPER
 install_for_musl() ( # directory, flags of cargo
     clone=$PWD commit=$(git rev-parse HEAD) triple=x86_64-unknown-linux-musl
     rustup --quiet target add $triple
+    # Outside the clone, rustup would choose the default toolchain, which may lack that target.
+    toolchain=$(rustup show active-toolchain)
+    export RUSTUP_TOOLCHAIN=${toolchain%% *}
     cd "$1"
     env -u PROTOC cargo install --locked --git "file://$clone" --rev "$commit" rusd rusdctl --debug --root . \
         --target $triple --target-dir "$target_dir/musl" "${@:2}"

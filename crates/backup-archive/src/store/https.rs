@@ -135,9 +135,12 @@ fn parsed<T>(options: &ClientOptions, key: Key, parse: fn(&str) -> Option<T>) ->
     options.get_config_value(&key).map(parse).transpose()
 }
 
-/// Reads a duration such as `30s`, `1m 30s` or `1day`.
+/// Reads a duration such as `0`, `30s`, `1m 30s` or `1day`.
 fn duration(text: &str) -> Option<Duration> {
-    let span: Span = text.trim().parse().ok()?;
+    let span: Span = match text.trim() {
+        "0" => Span::new(),
+        text => text.parse().ok()?,
+    };
     let signed = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
     signed.try_into().ok()
 }
@@ -180,7 +183,8 @@ mod tests {
     }
 
     #[test]
-    fn a_typed_duration_needs_a_unit_and_no_sign() {
+    fn a_typed_duration_is_zero_or_has_a_unit_and_no_sign() {
+        assert_eq!(duration("0"), Some(Duration::ZERO));
         assert_eq!(duration(" 60 seconds\n"), Some(Duration::from_secs(60)));
         assert_eq!(duration("1.5m"), Some(Duration::from_secs(90)));
         for invalid in ["", "30", "-5s", "soon"] {
