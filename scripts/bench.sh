@@ -50,7 +50,8 @@ check_cost() { # debug or release, flags
     fi
     if [[ -z ${RUSD_BIN:-} ]]; then
         PROFILE=dist "${make[@]}"
-        export RUSD_BIN=$PWD/$binary
+        RUSD_BIN=$(realpath -e "$binary")
+        export RUSD_BIN
     fi
     exec go -C tests/go run ./bench cost -build "$@"
 }

@@ -18,6 +18,8 @@ const DOCUMENTED: &[&str] = &[
 #[rustfmt::skip]
 const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("actors/members/src/version.rs", "NotAVersion", "the error of a public type's FromStr"),
+    ("proto/src/codec.rs", "CountingDecoder", "an associated type of a public type's Codec"),
+    ("proto/src/codec.rs", "CountingEncoder", "an associated type of a public type's Codec"),
     ("proto/src/release.rs", "NotARelease", "the error of a public type's FromStr"),
 ];
 

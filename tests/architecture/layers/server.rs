@@ -301,7 +301,6 @@ pub(super) const ROOMS: &[Room] = &[
             "flume",
             "futures-util",
             "http",
-            "http-body",
             "http-body-util",
             "hyper",
             "indicatif",

@@ -57,7 +57,17 @@ mod tests {
 
     #[test]
     fn the_files_of_a_folder_are_all_listed() {
-        assert_all_listed("src", &["args.rs", "interface.rs", "lib.rs", "scripts.rs"]);
+        assert_all_listed(
+            "src",
+            &[
+                "args.rs",
+                "files.rs",
+                "interface.rs",
+                "lib.rs",
+                "process.rs",
+                "scripts.rs",
+            ],
+        );
     }
 
     #[test]

@@ -20,7 +20,7 @@ pub type States = BoxStream<'static, Result<HealthCheckResponse, EtcdError>>;
 
 impl Api {
     /// Says how a service is.
-    pub async fn health_check(
+    pub(crate) async fn health_check(
         &self,
         caller: &Caller,
         request: HealthCheckRequest,
@@ -35,7 +35,7 @@ impl Api {
     }
 
     /// Says how every service is.
-    pub async fn health_list(
+    pub(crate) async fn health_list(
         &self,
         caller: &Caller,
         _: HealthListRequest,

@@ -145,7 +145,7 @@ impl Api {
     }
 
     /// Lists all leases.
-    pub async fn lease_leases(
+    pub(crate) async fn lease_leases(
         &self,
         caller: &Caller,
         _: pb::LeaseLeasesRequest,

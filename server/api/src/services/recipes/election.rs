@@ -48,7 +48,7 @@ impl Api {
     }
 
     /// Changes a leader's value without an election.
-    pub async fn proclaim(
+    pub(crate) async fn proclaim(
         self: &Arc<Self>,
         caller: &Caller,
         request: pb::ProclaimRequest,
