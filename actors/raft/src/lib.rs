@@ -20,7 +20,7 @@
 //! * `gate` is around raft-rs: it lets in and out what others may say and what they may know.
 //! * [`vetting`] decides which process speaks for each member.
 //! * `actor` is the shell around it on a thread of its own, which [`start()`] starts.
-//! * [`conf_change`] reads membership changes for raft-rs; `wire` turns its messages into etcd's and back.
+//! * [`conf_change`] reads membership changes for raft-rs; [`wire`] turns its messages into etcd's and back.
 //!
 //! # The life of a write
 //!
@@ -46,7 +46,7 @@ pub mod log;
 pub mod metrics;
 mod start;
 pub mod vetting;
-mod wire;
+pub mod wire;
 
 pub use self::core::{Core, CoreConfig, Counts, StartError};
 pub use self::log::{Bootstrap, Identity, Log, LogConfig, LogError, WAY_OUT};

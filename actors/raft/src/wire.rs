@@ -1,15 +1,27 @@
 //! Messages as members send them, and as raft-rs has them.
 //!
-//! The bytes of entries are shared, not copied. What raft-rs has in addition to etcd's raft stays at home: votes are
-//! compared without it, a member without a snapshot asks for one elsewhere, and a priority would break the stream to a
-//! member of etcd 3.6 (PP-67).
+//! The bytes of entries are shared, not copied. The fields that raft-rs has in addition to etcd's raft are not sent: a
+//! priority would break the stream to a member of etcd 3.6 (PP-67). But a voter learns of a removal from the term of a
+//! vote's commit index. So that term travels in a field that the vote does not use, and that etcd ignores there.
 
 use protobuf::ProtobufEnum;
 use raft::eraftpb;
 use rusd_proto::raftpb::{ConfState, Entry, Message, Snapshot, SnapshotMetadata};
 
+/// Exchanges the `commit_term` of a vote with the field that carries it on the wire.
+fn swap_commit_term(message: &mut eraftpb::Message) {
+    use eraftpb::MessageType::*;
+    let carrier = match message.msg_type {
+        MsgRequestVote | MsgRequestPreVote => &mut message.reject_hint,
+        MsgRequestVoteResponse | MsgRequestPreVoteResponse => &mut message.log_term,
+        _ => return,
+    };
+    std::mem::swap(carrier, &mut message.commit_term);
+}
+
 /// A message of raft-rs for another member.
 pub fn sent(mut message: eraftpb::Message) -> Message {
+    swap_commit_term(&mut message);
     let snapshot = message.has_snapshot().then(|| message.take_snapshot());
     Message {
         r#type: message.get_msg_type().value(),
@@ -72,6 +84,7 @@ pub fn received(message: Message) -> Option<eraftpb::Message> {
     out.reject = message.reject;
     out.reject_hint = message.reject_hint;
     out.context = message.context;
+    swap_commit_term(&mut out);
     Some(out)
 }
 
@@ -145,5 +158,26 @@ mod tests {
             ..message
         };
         assert_eq!(received(unknown), None);
+    }
+
+    #[test]
+    fn a_vote_keeps_the_term_of_its_commit_index() {
+        use eraftpb::MessageType::*;
+        for (kind, log_term, reject_hint) in [
+            (MsgRequestVote, 5, 0),
+            (MsgRequestPreVote, 5, 0),
+            (MsgRequestVoteResponse, 0, 77),
+            (MsgRequestPreVoteResponse, 0, 0),
+        ] {
+            let vote = eraftpb::Message {
+                msg_type: kind,
+                commit: 9,
+                commit_term: 4,
+                log_term,
+                reject_hint,
+                ..eraftpb::Message::default()
+            };
+            assert_eq!(received(sent(vote.clone())), Some(vote));
+        }
     }
 }
