@@ -24,10 +24,14 @@ use thiserror::Error;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-/// For how long a sole member listens for an existing cluster. The members of 1.3.0 redial once a second.
-const LISTEN: Duration = Duration::from_millis(1_200);
-/// The same on a port that only this host can reach. etcd and this release redial at least four times a second.
+/// For how long a sole member listens for an existing cluster, whose members redial at least four times a second. A
+/// member on another host also needs three round trips for its request, which may be 150 ms each.
 const LISTEN_LOCALLY: Duration = Duration::from_millis(400);
+const LISTEN: Duration = Duration::from_millis(700);
+/// A listing of the archive that takes longer is reported.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(2);
+/// For how long a listing stands that makes the member wait.
+const RELIST_PAUSE: Duration = Duration::from_secs(5);
 /// The pause between two rounds while nothing is wrong, and while the member waits.
 const PENDING_PAUSE: Duration = Duration::from_millis(20);
 const WAITING_PAUSE: Duration = Duration::from_millis(200);
@@ -55,6 +59,9 @@ pub(super) struct Passage {
     own: Option<MemberId>,
     /// The last member list of each contact that runs.
     running: BTreeMap<String, Found>,
+    listing: Option<BoxFuture<'static, Archive>>,
+    /// The last listing and its time, unless the archive was empty.
+    objection: Option<(Archive, Instant)>,
 }
 
 /// What the gate has learned when it lets a member pass.
@@ -121,6 +128,8 @@ impl Gate {
             own: candidate.ids.map(|it| it.1),
             core: StartGate::new(candidate),
             running: BTreeMap::new(),
+            listing: None,
+            objection: None,
         }
     }
 
@@ -137,11 +146,14 @@ impl Gate {
                 .map(quoted),
             data_dir: quoted(path),
             adopts,
-            archive: Archive::Empty,
+            archive: match self.archive.is_some() && begins_empty {
+                true => Archive::Unlisted,
+                false => Archive::Empty,
+            },
         }
     }
 
-    /// Asks each contact once.
+    /// Asks each contact once, and lists the archive if nothing else objects.
     pub(super) async fn round(
         &self,
         passage: &mut Passage,
@@ -163,6 +175,16 @@ impl Gate {
             }
             passage.running.extend(found.map(|it| (urls, it)));
         }
+        let verdict = self.verdict(passage, surroundings);
+        if verdict != Verdict::List {
+            return verdict;
+        }
+        let mut surroundings = surroundings.clone();
+        surroundings.archive = self.list_archive(passage).await;
+        self.verdict(passage, &surroundings)
+    }
+
+    fn verdict(&self, passage: &mut Passage, surroundings: &Surroundings) -> Verdict {
         // The clock is read first, so that a pass covers each call until then.
         let open_ms = millis(self.opened().0.elapsed());
         self.take_calls(passage);
@@ -190,11 +212,8 @@ impl Gate {
             listed,
             ..Candidate::default()
         };
-        let mut surroundings = self.surroundings(true);
-        if self.archive.is_some() {
-            surroundings.archive = Archive::Unlisted;
-        }
-        self.pass(candidate, surroundings, connector).await
+        self.pass(candidate, self.surroundings(true), connector)
+            .await
     }
 
     /// Waits until restored data may be started. `members` are the restored ones.
@@ -237,17 +256,17 @@ impl Gate {
     async fn pass(
         &self,
         candidate: Candidate,
-        mut surroundings: Surroundings,
+        surroundings: Surroundings,
         connector: &Connector,
     ) -> Result<Passed, Refused> {
-        let (mut passage, mut listing) = (self.begin(candidate), self.list_archive());
+        let mut passage = self.begin(candidate);
         let (logged, mut reported) = (Seldom::default(), None);
         let joins = loop {
             let pause = match self.round(&mut passage, &surroundings, connector).await {
                 Verdict::Pass => break None,
                 Verdict::Join(urls) => break Some(urls),
                 Verdict::Exit(evidence) => return Err(Refused(evidence)),
-                Verdict::Pending => PENDING_PAUSE,
+                Verdict::Pending | Verdict::List => PENDING_PAUSE,
                 Verdict::Wait(evidence) => {
                     let (reason, kind) = (
                         text::printable(&evidence.to_string()),
@@ -262,13 +281,6 @@ impl Gate {
                 }
             };
             tokio::time::sleep(pause).await;
-            if matches!(
-                surroundings.archive,
-                Archive::Unlisted | Archive::Unreadable(_)
-            ) && let Some(archive) = (&mut listing).now_or_never()
-            {
-                (surroundings.archive, listing) = (archive, self.list_archive());
-            }
         };
         if self.waiting.send_replace(None).is_some() {
             info!("the member no longer waits, and starts");
@@ -280,8 +292,23 @@ impl Gate {
         })
     }
 
-    /// It begins when it is first polled.
-    fn list_archive(&self) -> BoxFuture<'static, Archive> {
+    /// A listing that takes long continues, and a later round gets its result.
+    async fn list_archive(&self, passage: &mut Passage) -> Archive {
+        if let Some((archive, at)) = &passage.objection
+            && at.elapsed() < RELIST_PAUSE
+        {
+            return archive.clone();
+        }
+        let listing = passage.listing.get_or_insert_with(|| self.listing());
+        let Ok(archive) = tokio::time::timeout(LISTING_TIMEOUT, listing).await else {
+            return Archive::Unreadable("no response yet".to_owned());
+        };
+        passage.listing = None;
+        passage.objection = (archive != Archive::Empty).then(|| (archive.clone(), Instant::now()));
+        archive
+    }
+
+    fn listing(&self) -> BoxFuture<'static, Archive> {
         let (location, scratch) = (self.archive.clone(), self.data_dir.clone());
         let list = move || location.map_or(Ok(false), |it| backup::has_backup(&it, &scratch));
         let listed = threads::detached("list-archive", list).map(|listed| match listed {

@@ -102,7 +102,8 @@ impl Pilot {
     fn log_waiting(&mut self, now_ms: u64) {
         let (failure, waiting) = (self.core.failure(), self.core.report().waiting);
         let reason = failure.or(waiting.as_deref());
-        match self.waits.tick(now_ms, reason, failure.is_some()) {
+        let is_failure = failure.is_some() && !self.core.is_at_gate;
+        match self.waits.tick(now_ms, reason, is_failure) {
             Some(Wait::Failed) => warn!(reason, "a membership step failed; it is retried"),
             Some(Wait::Lasting) => warn!(reason, "waiting for the cluster"),
             Some(Wait::New) => info!(reason, "waiting for the cluster"),

@@ -13,6 +13,6 @@ mod core;
 
 pub use crate::actor::{PilotLinks, PilotMessage, Resized, start};
 pub use crate::core::{
-    Answer, ArchiveRules, Autopilot, Config, Effect, Found, Input, Listed, Listing, Member, Notes,
-    Owner, Proposal, Refusal, Report, RestorePoint, Source, State, Target, Task, View,
+    Answer, Autopilot, Config, Effect, Found, Input, Listed, Listing, Member, Notes, Owner,
+    Proposal, Refusal, Report, RestorePoint, Source, State, Target, Task, View,
 };

@@ -87,11 +87,9 @@ pub(in crate::node) fn list(config: &Config) -> Result<Listing> {
             return Ok(Listing::Empty);
         }
         let no_point = "it has no restorable point: run `rusdutl backup verify URL`";
-        let mut timeline = archive.outline().windows().pop().ok_or(no_point)?.timeline;
-        if config.backup.as_ref().is_some_and(|it| it.restore_if_empty) {
-            std::fs::create_dir_all(&config.member.data_dir)?;
-            timeline = line::choose(config, archive)?;
-        }
+        archive.outline().windows().pop().ok_or(no_point)?;
+        std::fs::create_dir_all(&config.member.data_dir)?;
+        let timeline = line::choose(config, archive)?;
         let catalog = archive.outline();
         let window = catalog.timeline(timeline).windows().pop().ok_or(no_point)?;
         // Another line may go on, and the members must agree on the point.

@@ -59,7 +59,7 @@ impl Membership {
                 .await
             {
                 Verdict::Pass => {}
-                Verdict::Pending | Verdict::Join(_) => {
+                Verdict::Pending | Verdict::List | Verdict::Join(_) => {
                     return Err("looking for an existing cluster".to_owned());
                 }
                 Verdict::Wait(evidence) => return Err(evidence.to_string()),

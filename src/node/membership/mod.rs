@@ -16,8 +16,8 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use rusd_autopilot::{
-    self as autopilot, ArchiveRules, Autopilot, Effect, Found, Input, Listed, Owner, PilotLinks,
-    PilotMessage, Report, Task,
+    self as autopilot, Autopilot, Effect, Found, Input, Listed, Owner, PilotLinks, PilotMessage,
+    Report, Task,
 };
 use rusd_disk::membership::MembershipFiles;
 use rusd_members::start_gate::Candidate;
@@ -90,10 +90,9 @@ fn core_config(
         has_discovery: settings.discovery.is_some(),
         doubts_callers: doubts_callers(config),
         lacks_a_volume: files.lacks_a_volume(),
-        archive: config.backup.as_ref().map(|backup| ArchiveRules {
-            restores: backup.restore_if_empty,
-            quiet_ms: rusd_backup::silence_ms(millis(backup.interval)),
-        }),
+        restores_after_ms: (config.backup.as_ref())
+            .filter(|it| it.restore_if_empty)
+            .map(|it| rusd_backup::silence_ms(millis(it.interval))),
         election_ms: millis(config.raft.election_timeout),
         timeout_ms: millis(settings.timeout),
     }

@@ -1,15 +1,7 @@
-//! Whether the archive of `--backup-url` allows a bootstrap, and with which data.
+//! Which point of the archive `--restore-if-empty` restores, and when. The start gate decides whether a cluster may
+//! begin empty.
 
 use super::{Autopilot, Effect, RestorePoint, Source};
-
-/// The settings of the backup.
-#[derive(Clone, Copy, Debug)]
-pub struct ArchiveRules {
-    /// `--restore-if-empty`.
-    pub restores: bool,
-    /// A running cluster changes its archive within this time, even if it is idle.
-    pub quiet_ms: u64,
-}
 
 /// What an archive holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +48,7 @@ impl Autopilot {
         watch.is_current &=
             watch.is_listing || self.now_ms < watch.arrived_ms + 2 * self.config.timeout_ms;
         let is_due = !watch.is_current || self.now_ms >= watch.asked_ms + self.config.timeout_ms;
-        if self.config.archive.is_some() && is_due && !watch.is_listing {
+        if self.config.restores_after_ms.is_some() && is_due && !watch.is_listing {
             (watch.is_listing, watch.asked_ms) = (true, self.now_ms);
             self.effects.push(Effect::ListArchive);
         }
@@ -64,7 +56,7 @@ impl Autopilot {
 
     /// Only the monotonic clock measures how long the archive has been unchanged.
     pub(super) fn source(&self) -> Result<Source, String> {
-        let Some(rules) = self.config.archive else {
+        let Some(quiet_ms) = self.config.restores_after_ms else {
             return Ok(Source::Nothing);
         };
         let last = self
@@ -74,20 +66,16 @@ impl Autopilot {
             .filter(|_| self.archive.is_current);
         match last.ok_or("listing the archive of --backup-url")? {
             (Listing::Empty, ..) => Ok(Source::Nothing),
-            (Listing::Unreadable(error), ..) => {
-                Err(format!("no member has data, and the archive of --backup-url is unusable: {error}"))
-            }
-            _ if !rules.restores => Err("no member has data, but the archive of --backup-url has a backup. To restore \
-                 its newest point, restart all members with --restore-if-empty. For another point, stop them and run \
-                 `rusdutl backup restore`. To start empty, set a new --backup-url"
-                .to_owned()),
-            (Listing::Backup(point, _), since_ms, asked_ms) if *asked_ms >= since_ms + rules.quiet_ms => {
+            (Listing::Unreadable(error), ..) => Err(format!(
+                "no member has data, and the archive of --backup-url is unusable: {error}"
+            )),
+            (Listing::Backup(point, _), since_ms, asked_ms) if *asked_ms >= since_ms + quiet_ms => {
                 Ok(Source::Archive(*point))
             }
             _ => Err(format!(
                 "the archive may still be written by a running cluster. It is restored once it has been unchanged \
                  for {} s",
-                rules.quiet_ms.div_ceil(1000)
+                quiet_ms.div_ceil(1000)
             )),
         }
     }

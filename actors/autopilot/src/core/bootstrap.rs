@@ -32,7 +32,7 @@ impl Autopilot {
                 }
                 _ => {
                     return Err(format!(
-                        "{name} sees another archive: set the same --backup-url on all members"
+                        "{name} sees another archive: set the same --backup-url and --restore-if-empty on all members"
                     ));
                 }
             }

@@ -34,7 +34,7 @@ mod running;
 mod unusable;
 pub(crate) mod waits;
 
-pub use archive::{ArchiveRules, Listing};
+pub use archive::Listing;
 pub use peers::{Answer, Target};
 pub use report::{
     Listed, Member, Notes, Owner, Proposal, Report, RestorePoint, Source, State, View,
@@ -69,8 +69,8 @@ pub struct Config {
     pub doubts_callers: bool,
     /// Whether only one of `--data-dir` and `--wal-dir` has data. That may pass, so a replacement waits longer.
     pub lacks_a_volume: bool,
-    /// None without `--backup-url`.
-    pub archive: Option<ArchiveRules>,
+    /// With `--restore-if-empty`: for how long the archive must be unchanged. A running cluster changes it sooner.
+    pub restores_after_ms: Option<u64>,
     /// `--election-timeout`.
     pub election_ms: u64,
     /// `--auto-membership-timeout`.
@@ -210,6 +210,8 @@ pub struct Autopilot {
     step: Option<Step>,
     /// Why the last task failed, and when the next one may start.
     failure: Option<(String, u64)>,
+    /// Whether the last task had to pass the start gate. Its failure is then a wait.
+    pub(crate) is_at_gate: bool,
     has_surveyed: bool,
     serves: bool,
     has_ended: bool,
@@ -271,6 +273,7 @@ impl Autopilot {
             health: health::Health::default(),
             step: None,
             failure: None,
+            is_at_gate: false,
             has_surveyed: false,
             serves: false,
             has_ended: false,
@@ -409,6 +412,7 @@ impl Autopilot {
         let Some((task, decision)) = self.step.take() else {
             return;
         };
+        self.is_at_gate = matches!(&task, Task::Record(it) if it.ticket != 0 && !it.is_decided);
         if let Err(error) = outcome {
             let pause_ms = match task {
                 Task::Bootstrap(..) | Task::Join(..) => self.config.timeout_ms,

@@ -183,7 +183,7 @@ pub enum State {
     Empty {
         /// The member ID that it has drawn. No process has voted under it.
         ticket: u64,
-        /// What it would bootstrap with. None while its archive forbids a bootstrap.
+        /// What it would bootstrap with. None until it knows which point of its archive to restore.
         source: Option<Source>,
     },
     /// It creates, restores, adopts or opens its data.

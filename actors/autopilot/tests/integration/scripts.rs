@@ -1,6 +1,6 @@
 //! Golden scripts of the core of `--auto-membership`. This process is m1, and member N is named mN and listens at uN.
 //!
-//! - `new [list=N] [data] [removed] [replacements=N] [archive=keep|restore] [doubts=yes]` starts it. Data is of
+//! - `new [list=N] [data] [removed] [replacements=N] [archive=restore] [doubts=yes]` starts it. Data is of
 //!   history 7.
 //! - `peer N silent|etcd|empty|unusable|running` sets what uN answers. Its options are `name=`, `list=`, `history=`,
 //!   `open=NAME`, `off=REASON`, and `agrees` to record whatever m1 has recorded. An empty peer's ticket is 10 + N, in
@@ -124,10 +124,7 @@ impl Runner {
             process: 1,
             own: listed(1),
             list: list(args),
-            archive: args.text("archive").map(|it| ArchiveRules {
-                restores: it == "restore",
-                quiet_ms: 20_000,
-            }),
+            restores_after_ms: args.text("archive").map(|_| 20_000),
             doubts_callers: args.text("doubts").is_some(),
             lacks_a_volume: args.text("volume").is_some(),
             election_ms: 1_000,

@@ -41,10 +41,10 @@ pub enum Evidence {
     Backup(String),
     /// The archive cannot be listed, for this reason.
     ArchiveUnreadable(String),
-    /// The archive is being listed.
-    Listing,
     /// The members of an existing cluster have not had time to call.
     Listening,
+    /// The archive has not been listed. This row is the last, so that a pass rests on a fresh listing.
+    Unlisted,
 }
 
 /// What the member does.
@@ -57,6 +57,8 @@ pub enum Verdict {
     Join(String),
     /// It asks again soon. Nothing is wrong.
     Pending,
+    /// It lists the archive, and asks again.
+    List,
     /// It reports the evidence, and asks again.
     Wait(Evidence),
     /// It exits with the evidence.
@@ -68,9 +70,8 @@ impl Evidence {
         match self {
             Self::OwnCluster => Verdict::Pass,
             Self::OwnRestoredCluster(urls) => Verdict::Join(urls),
-            Self::ListedUnasked | Self::CallerUnasked | Self::Listing | Self::Listening => {
-                Verdict::Pending
-            }
+            Self::ListedUnasked | Self::CallerUnasked | Self::Listening => Verdict::Pending,
+            Self::Unlisted => Verdict::List,
             Self::NotRestored(_)
             | Self::Voted(_)
             | Self::DataNearby(..)
@@ -144,15 +145,16 @@ impl fmt::Display for Evidence {
             ),
             Self::Backup(own) => format!(
                 "--data-dir is {own}, which has no data, but the archive of --backup-url has a backup. Mount the \
-                 volume, correct --data-dir or run `rusdutl backup restore`, and restart this member. To start empty, \
-                 set a new --backup-url"
+                 volume, correct --data-dir or run `rusdutl backup restore`, and restart this member. With \
+                 --restore-if-empty, a single member or all members of --auto-membership restore its newest point \
+                 themselves. To start empty, set a new --backup-url"
             ),
             Self::ArchiveUnreadable(error) => format!(
                 "this member has no data, and cannot tell whether the archive of --backup-url has a backup: {error}. \
                  Make the archive readable, or start without --backup-url"
             ),
             Self::OwnCluster | Self::OwnRestoredCluster(_) => "its cluster exists".to_owned(),
-            Self::ListedUnasked | Self::CallerUnasked | Self::Listing | Self::Listening => {
+            Self::ListedUnasked | Self::CallerUnasked | Self::Unlisted | Self::Listening => {
                 "looking for an existing cluster".to_owned()
             }
         })

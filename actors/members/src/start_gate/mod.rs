@@ -14,9 +14,6 @@ use rusd_messages::start_gate::{Answer, CALLERS_MAX, Running};
 use rusd_messages::{ClusterId, MemberId};
 use std::collections::BTreeMap;
 
-/// A listing of the archive that takes longer is reported.
-const LISTING_MS: u64 = 2_000;
-
 /// The member at the gate.
 #[derive(Clone, Debug, Default)]
 pub struct Candidate {
@@ -62,7 +59,7 @@ pub enum Archive {
     /// There is none, or it has no backup.
     #[default]
     Empty,
-    /// Its listing has not arrived.
+    /// It has not been listed for this verdict.
     Unlisted,
     /// It has a backup.
     Backup,
@@ -144,7 +141,7 @@ impl StartGate {
         let of_contacts = (self.contacts.iter()).filter_map(|(urls, it)| self.of_contact(urls, it));
         let local = match &candidate.restored {
             Some(restored) => restored.foreign_members.clone().map(Evidence::NotRestored),
-            None => of_surroundings(surroundings, open_ms),
+            None => of_surroundings(surroundings),
         };
         let listens = candidate.is_sole && open_ms < candidate.listen_ms;
         let listening = listens.then_some(Evidence::Listening);
@@ -226,7 +223,7 @@ impl StartGate {
     }
 }
 
-fn of_surroundings(found: &Surroundings, open_ms: u64) -> Option<Evidence> {
+fn of_surroundings(found: &Surroundings) -> Option<Evidence> {
     let data_dir = found.data_dir.clone();
     if let Some(other) = found.stopped_rusd.clone() {
         return Some(Evidence::DataNearby(data_dir, other));
@@ -241,7 +238,6 @@ fn of_surroundings(found: &Surroundings, open_ms: u64) -> Option<Evidence> {
         Archive::Empty => None,
         Archive::Backup => Some(Evidence::Backup(data_dir)),
         Archive::Unreadable(error) => Some(Evidence::ArchiveUnreadable(error.clone())),
-        Archive::Unlisted if open_ms < LISTING_MS => Some(Evidence::Listing),
-        Archive::Unlisted => Some(Evidence::ArchiveUnreadable("no response yet".to_owned())),
+        Archive::Unlisted => Some(Evidence::Unlisted),
     }
 }

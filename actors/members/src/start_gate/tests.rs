@@ -126,7 +126,7 @@ fn the_surroundings_count_unless_the_cluster_has_had_a_leader() {
             |it| it.archive = Archive::Unreadable(String::new()),
             "Wait ArchiveUnreadable",
         ),
-        (|it| it.archive = Archive::Unlisted, "Pending"),
+        (|it| it.archive = Archive::Unlisted, "List"),
     ];
     for (change, expected) in rows {
         let (mut gate, mut surroundings) = (gate(None, &["a"]), Surroundings::default());

@@ -189,7 +189,9 @@ impl World {
         }
         let open_ms = (self.clock.now_us() - self.plan.hosts[at].starts_us) / 1_000;
         let history = match gate.verdict(&Surroundings::default(), open_ms) {
-            Verdict::Pending => return self.clock.after(ms(20), (at, Event::Round)),
+            Verdict::Pending | Verdict::List => {
+                return self.clock.after(ms(20), (at, Event::Round));
+            }
             Verdict::Wait(_) => return self.clock.after(PAUSE_US, (at, Event::Round)),
             Verdict::Exit(_) => return self.states[at] = State::Exited,
             Verdict::Pass => self.history(at),
