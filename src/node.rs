@@ -150,6 +150,7 @@ impl Node {
         let auth = auth::AuthParts::load(auth, budget).map_err(NodeError::Credentials)?;
         let introduce = |own| peering::introduction(&peers, &requests, own, &connector);
         let segment_bytes = log.segment_bytes;
+        let gate = bootstrap.gate.clone();
         let (mut disk, listed, previous) =
             open_disk(log, bootstrap, disk, data_dir, &connector, introduce).await?;
         version::settle(&mut disk, &mut requests, &mut actors.members, &mut facts)?;
@@ -159,6 +160,8 @@ impl Node {
             Files::hold(data_dir, &disk.log, &engines, segment_bytes).map_err(DiskError::from)?;
         let own = (identity, disk.incarnation, disk.private_key);
         let own = peering::introduction(&peers, &requests, own, &connector)?;
+        // The peers are dialed before the peer port serves, and they call back at once.
+        gate.port.show(&own);
         let (intent, has_grown) = (disk.machine.intent_view(), disk.has_grown);
         let (key, start) = (own.credential.clone(), (own, previous));
         rusd_process::metrics::show(facts, identity.member);
@@ -337,7 +340,7 @@ async fn open_disk(
             let key = log.private_key().unwrap_or_else(rand::random);
             // No start has begun while the state is fetched, and nobody asks which it is.
             let own = introduce((identity, Default::default(), key))?;
-            bootstrap.gate.port.show_key(own.credential.clone());
+            bootstrap.gate.port.show(&own);
             rusd_peer::snapshot::rescue(&own, &damaged, &adopt).await?;
             Unstarted::open(settings.clone(), data_dir, log, identity)?
         }

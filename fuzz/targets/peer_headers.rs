@@ -77,7 +77,7 @@ fn run(parts: &[Vec<u8>]) -> Outcome {
     assert!(introduced.as_ref().is_none_or(|it| *it == [URL]));
     assert_eq!(receiver.introduced(MemberId(0xc), &headers), None);
     let keys = [
-        receiver.key_of(SENDER, &headers),
+        (receiver.shown(&headers)).and_then(|(member, key)| (member == SENDER).then_some(key)),
         read_pins(&headers).get(&SENDER).copied(),
     ];
     match is_signed && introduced.is_some() && keys == [key; 2] {

@@ -13,7 +13,7 @@ use rusd_net::tls::Connector;
 use rusd_peer::credential::Credential;
 use rusd_peer::mixed::Agreement;
 use rusd_peer::snapshot::{self, Pins, Receiver};
-use rusd_peer::{Listing, PeerLinks, PeerServer, Peers, Shared, Vetting};
+use rusd_peer::{Background, Listing, PeerLinks, PeerServer, Peers, Shared, Vetting};
 use rusd_proto::Incarnation;
 use rusd_proto::member_json::MemberJson;
 use rusd_raft::Identity;
@@ -103,12 +103,14 @@ impl Peering {
             answer_timeout: requests.limits.request_timeout,
         };
         let ports = &graph.ports;
-        let vetting = Vetting::new(
-            graph.status.clone(),
-            ports.raft.peer_inputs.clone(),
-            &token,
+        let background = Background {
+            token,
             previous,
-        );
+            former: ends.former.as_slice().into(),
+            policies: requests.policies.clone(),
+        };
+        let (status, inputs) = (graph.status.clone(), ports.raft.peer_inputs.clone());
+        let vetting = Vetting::new(shared.clone(), status, inputs, background);
         let listing = Listing::new(initial_urls, srv_records, listed);
         let (peers, removed) =
             supervised_peers(shared, vetting, listing, compressed_prefixes, graph, ends);
@@ -167,15 +169,14 @@ fn supervised_peers(
         verdicts,
         polls,
         removed,
-        former,
+        former: _,
         modes,
-        policies,
         notices: (heard, outgoing),
     } = ends;
     let is_removed = Arc::<watch::Sender<bool>>::default();
     let told = is_removed.clone();
     tokio::spawn(async move { removed.await.map(|()| told.send_replace(true)) });
-    let polling = rusd_peer::poll_former_peers(shared.clone(), polls, verdicts.clone());
+    let polling = rusd_peer::poll_former_peers(shared, polls, verdicts.clone());
     rusd_messages::spawn(polling);
     let links = PeerLinks {
         outbox: graph.outbox.clone(),
@@ -184,13 +185,11 @@ fn supervised_peers(
         notices: heard,
         lease_times: graph.ports.lease_times.clone(),
         modes,
-        policies,
-        former,
         listing,
         compressed_prefixes,
         reading: graph.raft_runtime.clone(),
     };
-    let peers = Arc::new(Peers::new(shared, links));
+    let peers = Arc::new(Peers::new(links));
     rusd_messages::spawn(rusd_peer::send_notices(peers.clone(), outgoing));
     rusd_messages::spawn(graph.ports.lease_times.clone().run(peers.clone()));
     (peers, is_removed)

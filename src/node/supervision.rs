@@ -14,7 +14,6 @@ use rusd_messages::leadership::Notice;
 use rusd_messages::participation::{FormerPeer, PeerVerdict};
 use rusd_messages::peer_keys::Pinner;
 use rusd_messages::{Clock, Delivery, Mailbox, MemberId, Pending, Port, Reply};
-use rusd_peer::PolicyGate;
 use std::sync::Arc;
 
 /// One poll is in flight for each former peer, and the log remembers no more of them than this.
@@ -31,7 +30,6 @@ pub struct PeerEnds {
     /// The members that this one has forced out.
     pub former: Vec<FormerPeer>,
     pub modes: rusd_state::ModeView,
-    pub policies: PolicyGate,
     /// Takes the notices that arrive, and yields those to send.
     pub notices: (Port<Notice>, flume::Receiver<Delivery<Notice>>),
 }
@@ -109,12 +107,6 @@ pub fn start(
     let (poll, polls) = Port::to_thread("poll_former_peer", POLLS_QUEUE);
     let (notices, outgoing) = Port::to_thread("send_notice", NOTICES_QUEUE);
     let [joined, removed, exit] = [(); 3].map(|()| Reply::channel());
-    let (member, incarnation) = (config.member, config.incarnation);
-    let policies = PolicyGate {
-        policies: requests.policies.clone(),
-        published: graph.publications.published.clone(),
-        own: (member, incarnation),
-    };
     let modes = requests.modes.clone();
     let (view, version) = (modes.clone(), requests.version.release());
     let mode_facts = move || ModeFacts {
@@ -128,7 +120,6 @@ pub fn start(
         polls,
         removed: removed.1,
         modes,
-        policies,
     };
     let links = members::Links {
         proposer: graph.proposer(),

@@ -29,7 +29,7 @@ use launch::{Held, membership_error};
 use runtimes::{Runtimes, runtime};
 use rusd_api::Context;
 use rusd_disk::DataDir;
-use rusd_messages::MemoryBudget;
+use rusd_messages::{MemoryBudget, Seldom};
 use rusd_net::listen::Placement;
 use rusd_net::tls::Endpoints;
 use rusd_peer::Peers;
@@ -45,7 +45,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinHandle};
 use tokio::time::timeout;
-use tracing::info;
+use tracing::{info, warn};
 
 /// A started member that has no leader after this time answers probes at its client URLs.
 const QUORUM_WAIT: Duration = Duration::from_secs(3);
@@ -243,7 +243,8 @@ async fn once_waiting(gate: &StartGate, is_automatic: bool, accept: impl FnOnce(
     std::future::pending().await
 }
 
-/// Lets the probes see the node. The future calls `accept` once a full disk or the lack of a quorum delays the join.
+/// Lets the probes see the node. The future calls `accept` once a full disk or the lack of a quorum delays the join, and
+/// logs whom the member waits for.
 fn once_stuck(
     waiting: &Waiting,
     context: Arc<Context>,
@@ -257,13 +258,16 @@ fn once_stuck(
             context.status.disk.appends_paused.raised().await;
             waiting.full.get_or_init(|| context.clone());
         });
+        let (mut accept, logged) = (Some(accept), Seldom::default());
         while timeout(QUORUM_WAIT, &mut when_full).await.is_err() {
-            if waiting.lack_of_quorum().is_some() {
-                accept();
-                return when_full.await;
+            if let Some(reason) = waiting.lack_of_quorum() {
+                accept.take().into_iter().for_each(|it| it());
+                if logged.due("quorum", 1).is_some() {
+                    warn!(reason, "the member waits for a leader");
+                }
             }
         }
-        accept();
+        accept.into_iter().for_each(|it| it());
     }
 }
 

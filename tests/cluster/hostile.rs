@@ -269,7 +269,7 @@ async fn removed(client: &mut Client) -> u64 {
 }
 
 const UPGRADE_FIRST: &str =
-    "a member runs a release of rusd before 1.3.0: upgrade every member to 1.3.0 first";
+    "a member runs a release of rusd before 2.0.0: upgrade every member to 2.0.0 first";
 
 /// What a request says of itself.
 #[derive(Clone, Copy)]
@@ -311,7 +311,7 @@ fn requests(good: Head, removed: u64, vote: &[u8]) -> Vec<(String, Head, &[u8], 
     let post = || "POST /raft".to_owned();
     let from = |from| Head { from, ..good };
     let other = Head { cluster: 7, ..good };
-    let old = Head { capabilities: "read-lease,relay", ..good };
+    let old = Head { capabilities: "relay,lease-batches", ..good };
     vec![
         (stream(good.from), old, b"", "412", UPGRADE_FIRST),
         (post(), old, vote, "412", UPGRADE_FIRST),
@@ -376,7 +376,7 @@ async fn pp_05_pp_08_pp_98_whoever_reaches_the_peer_port_changes_nothing() {
         .position(|it| *it == victims.leader)
         .unwrap();
     let good = Head {
-        capabilities: "lease-batches",
+        capabilities: "lease-terms",
         from: victims.leader,
         to: victims.ids[target.unwrap()],
         cluster: victims.cluster_id,
@@ -418,7 +418,7 @@ async fn pp_05_pp_08_pp_98_whoever_reaches_the_peer_port_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pp_83_the_stream_of_a_release_before_1_3_0_is_not_read() {
+async fn pp_83_the_stream_of_a_release_before_2_0_0_is_not_read() {
     let mut victims = Victims::start().await;
     let impostor = Impostor::start().await;
     impostor.joins(victims.cluster_id);

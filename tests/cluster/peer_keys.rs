@@ -76,7 +76,7 @@ impl Port {
             ("x-etcd-cluster-id", format!("{:x}", self.cluster)),
             ("x-server-version", "3.7.1".to_owned()),
             ("x-min-cluster-version", "3.0.0".to_owned()),
-            ("x-rusd-peer", "1; capabilities=lease-batches".to_owned()),
+            ("x-rusd-peer", "1; capabilities=lease-terms".to_owned()),
         ]
     }
 

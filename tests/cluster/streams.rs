@@ -29,7 +29,7 @@ impl Dialer {
         let (header, absent) = (added.header().unwrap(), added.member().unwrap().id());
         let request = format!(
             "GET /raft/stream/message/{absent:x} HTTP/1.1\r\nHost: any\r\nX-Server-Version: 3.7.0\r\n\
-             X-Min-Cluster-Version: 3.0.0\r\nX-Rusd-Peer: 1; capabilities=lease-batches\r\n\
+             X-Min-Cluster-Version: 3.0.0\r\nX-Rusd-Peer: 1; capabilities=lease-terms\r\n\
              X-Etcd-Cluster-Id: {:x}\r\nX-Raft-To: {:x}\r\n\r\n",
             header.cluster_id(),
             header.member_id(),

@@ -62,7 +62,7 @@ impl Impostor {
         self.shared.lock().unwrap().cluster = format!("{cluster:x}");
     }
 
-    /// From now on it says that it runs a release before 1.3.0.
+    /// From now on it says that it runs a release before 2.0.0.
     pub fn runs_an_old_release(&self) {
         self.shared.lock().unwrap().is_old = true;
     }
@@ -78,7 +78,11 @@ impl Impostor {
         let Shared {
             cluster, is_old, ..
         } = &*self.shared.lock().unwrap();
-        let newest = if *is_old { "relay" } else { "lease-batches" };
+        let newest = if *is_old {
+            "lease-batches"
+        } else {
+            "lease-terms"
+        };
         format!(
             "HTTP/1.1 {status}\r\n{length}\r\nx-etcd-cluster-id: {cluster}\r\nx-server-version: 3.7.1\r\n\
              x-rusd-peer: 1; capabilities={newest}\r\n\r\n"

@@ -177,7 +177,7 @@ receive! { ticking Members:
     PeerVerdict => |actor, verdict, context| {
         let is_logged = actor.links.raft.vetted.read(|it| it.has_own_removal);
         actor.core.participation.logged_removal(is_logged);
-        actor.turn(|core| core.participation.heard(verdict));
+        actor.turn(|core| core.heard(verdict));
     };
     RoleChanged => |actor, changed, context| actor.turn(|core| core.role(&changed));
     Stop => |actor, stop, context| {

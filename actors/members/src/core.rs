@@ -9,6 +9,7 @@ use crate::report;
 use crate::waiting::Waiting;
 use rusd_messages::cells::connections::Connection;
 use rusd_messages::members::{MembersChanged, RaiseAlarm};
+use rusd_messages::participation::{PeerVerdict, Verdict};
 use rusd_messages::{MemberId, Published, Role, RoleChanged, Term};
 use rusd_proto::etcdserverpb::InternalRaftRequest;
 use std::collections::BTreeMap;
@@ -114,6 +115,13 @@ impl Core {
     pub(crate) fn role(&mut self, changed: &RoleChanged) {
         (self.term, self.leads) = (changed.term, changed.role == Role::Leader);
         self.reconciler.role(changed);
+    }
+
+    pub(crate) fn heard(&mut self, heard: PeerVerdict) {
+        if heard.verdict == Verdict::Linked {
+            self.reconciler.linked(heard.peer);
+        }
+        self.participation.heard(heard);
     }
 
     pub(crate) fn raise(&mut self, RaiseAlarm { alarm, reply }: RaiseAlarm) {

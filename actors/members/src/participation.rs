@@ -160,6 +160,9 @@ impl Participation {
 
     /// A peer has answered, or is unreachable.
     pub fn heard(&mut self, PeerVerdict { peer, verdict }: PeerVerdict) {
+        if verdict == Verdict::Linked {
+            return;
+        }
         let pause_ms = if self.is_sole_voter() {
             POLL_MS
         } else {

@@ -6,11 +6,12 @@
 //! same subject is then about something new, such as the introduction of a new member, and must not wait.
 //!
 //! What was on its way to a leader that is replaced may be lost without an answer, and rests as if it had failed. To
-//! make it twice does no harm: each says what is to be, and not what is to change.
+//! make it twice does no harm: each says what is to be, and not what is to change. So a proposal is also repeated when
+//! a link to the leader opens, because the transport drops what it cannot deliver.
 
 use crate::proposal::{Proposal, Subject};
 use crate::version::ClusterVersion;
-use rusd_messages::peer_keys::{Pinner, Recorded};
+use rusd_messages::peer_keys::Pinner;
 use rusd_messages::{MemberId, Published, Role, RoleChanged, Term};
 use rusd_proto::Incarnation;
 use rusd_proto::etcdserverpb::{AlarmType, InternalRaftRequest, Member};
@@ -58,7 +59,7 @@ pub struct TooOld {
 pub struct Reconciler {
     config: MembersConfig,
     published: Arc<Published>,
-    leader_known: bool,
+    leader: Option<MemberId>,
     leads: bool,
     term: Term,
     now_ms: u64,
@@ -70,7 +71,7 @@ pub struct Reconciler {
     /// A publication of this incarnation has been applied.
     acknowledged: bool,
     joined: bool,
-    /// Others may lack this member's incarnation or its pin: a snapshot of etcd has neither, and 1.3.0 drops pins.
+    /// Others may lack this member's incarnation or its pin: a snapshot of etcd has neither.
     repeats: bool,
     /// Whether the state has another pin than this member would publish now.
     has_outdated_pin: bool,
@@ -82,7 +83,7 @@ impl Reconciler {
         Self {
             config,
             published: Arc::default(),
-            leader_known: false,
+            leader: None,
             leads: false,
             term: Term::default(),
             now_ms: 0,
@@ -111,10 +112,6 @@ impl Reconciler {
             && (before.incarnations != self.published.incarnations
                 || before.removed != self.published.removed);
         let (own, now) = (self.config.member, &self.published);
-        let is_keyless = |state, id| id != own && Recorded::of(state, id) == Recorded::Keyless;
-        let mut ids = before.members.iter().map(|it| MemberId(it.id));
-        self.repeats |=
-            self.acknowledged && ids.any(|it| is_keyless(&before, it) && !is_keyless(now, it));
         self.has_outdated_pin = now.pins.get(&own) != Some(&self.config.pinner.pin(&now.members));
         self.alarms
             .retain(|kind| !self.published.has_alarm_of(self.config.member, *kind));
@@ -128,7 +125,7 @@ impl Reconciler {
     /// Raft's part in the cluster changed.
     pub fn role(&mut self, changed: &RoleChanged) {
         self.leads = changed.role == Role::Leader;
-        self.leader_known = changed.leader.is_some() || self.leads;
+        self.leader = changed.leader;
         if changed.term != self.term {
             self.term = changed.term;
             let rest = self.rest();
@@ -137,6 +134,14 @@ impl Reconciler {
                     *attempt = rest;
                 }
             }
+        }
+    }
+
+    /// A stream of messages from or to a peer has opened.
+    pub fn linked(&mut self, peer: MemberId) {
+        if self.leader == Some(peer) {
+            self.attempts
+                .retain(|_, attempt| !matches!(attempt, Attempt::InFlight));
         }
     }
 
@@ -192,7 +197,7 @@ impl Reconciler {
             .into_iter()
             .chain(version)
             .chain(alarms)
-            .filter(|_| self.leader_known)
+            .filter(|_| self.leads || self.leader.is_some())
     }
 
     fn may_try(&self, subject: Subject) -> bool {

@@ -7,6 +7,7 @@
 //!   transport/   mailbox, port, deferred, reply, receive, probe: how a message travels
 //!   cells/       what is published instead of asked for, and who writes it
 //!   raft, mvcc, reader, watch, lease, compactor, members, auth, snapshot, peers, backup: messages to each
+//!   judge        who a caller on the peer port is
 //!   common       messages to several
 //!   proposer     how an actor proposes          renewer   how a lease is renewed       timed   how long it took
 //!   ticker       when an actor gets a tick
@@ -26,6 +27,7 @@ pub mod compactor;
 pub mod consistency;
 pub mod fatal;
 pub mod health;
+pub mod judge;
 pub mod leadership;
 pub mod lease;
 pub mod lineage;

@@ -7,12 +7,14 @@ use crate::MemberId;
 pub enum Verdict {
     /// It accepted this member, refused it for another reason, or is unreachable at all of its URLs.
     NoObjection,
-    /// It has stored the removal of this member. etcd and release 1.3.0 say this after `--force-new-cluster` too.
+    /// It has stored the removal of this member. etcd says this after `--force-new-cluster` too.
     Removed,
     /// The same, and `--force-new-cluster` has parted the two. This member must not vote again.
     ForcedOut,
     /// It knows this member by data that this member does not have.
     LostData,
+    /// A stream of messages from or to it has opened. That says nothing about this member's standing.
+    Linked,
 }
 
 /// From the transport to the members actor: the outcome of a contact with a peer.

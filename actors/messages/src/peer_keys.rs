@@ -1,6 +1,6 @@
-//! The pure core that decides whether a caller of the peer port may use a member's name. `docs/dev/peer-keys.md`
-//! has the design. Whether the process is a copy is decided afterwards, by [vetting](crate::vetting).
+//! Which key counts for a member, and when a member needs none. The [judge](crate::judge) asks this for each caller.
 
+use crate::judge::Hello;
 use crate::{MemberId, Published};
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::membershippb::Pin;
@@ -75,6 +75,17 @@ impl Observed {
     pub fn shows_none(&mut self, stream: usize) {
         (self.shown, self.reported) = (None, None);
         self.keyless[stream % 2] = true;
+    }
+
+    /// Takes the response to the dial of a stream to `peer`, from a process of this cluster. An error shows no missing
+    /// key, because a proxy may have sent it. So `is_answer` is true only for an open stream, and for the 404 with
+    /// which etcd answers a member that it has yet to learn of.
+    pub fn dialed(&mut self, stream: usize, peer: MemberId, response: &Hello, is_answer: bool) {
+        match response.key.filter(|_| response.member == Some(peer)) {
+            Some(key) => self.shows(key),
+            None if is_answer && !response.program.is_rusd() => self.shows_none(stream),
+            None => self.ended(stream),
+        }
     }
 
     /// That stream has ended, or its dial has failed.

@@ -46,8 +46,8 @@ pub struct Process {
     pub claims: Option<Claims>,
 }
 
-/// Who answered a call back at the recorded peer URLs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Who answered a call back at the recorded peer URLs. Of several responses, the first in this order counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Found {
     /// The caller.
     Caller,

@@ -1,26 +1,18 @@
-//! The check of a caller that runs before each route of the peer port. `rusd_messages::peer_keys` decides.
+//! Runs the judge before each route of the peer port, and answers its questions. `rusd_messages::judge` decides.
 
-use super::handshake::{self, Refusal, UNPROCESSED, refusal};
+use super::handshake::{self, Refusal};
 use super::remote::Remote;
 use super::responses::{PeerBody, text};
-use super::routes::Named;
 use super::server::PeerServer;
-use super::stream::Kind;
 use http::header::{ACCEPT_LANGUAGE, ORIGIN, USER_AGENT};
 use http::{HeaderMap, Response, StatusCode};
 use rusd_messages::MemberId;
+use rusd_messages::judge::{Evidence, Outcome, Purpose, Question, Reason, judge};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long the check of an unknown sender may take: less than the sender waits for the response.
-const OLD_CLUSTER_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// A 403 or a 410 would stop a member of etcd, and a 404 would tell it that a lease is lost.
-const UNSIGNED: Refusal = refusal(
-    StatusCode::PRECONDITION_FAILED,
-    "the request is not signed with a member's key. If the sender is a member, its peers must be able to dial its \
-     recorded peer URL: check DNS, the firewall and its certificate",
-);
+/// How long the linearizable read for an unknown caller may take: less than the caller waits for the response.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The response to a browser. After DNS rebinding, a page's GET has no `Origin`, but it cannot omit the other two.
 pub fn refuse_browser(headers: &HeaderMap) -> Option<Response<PeerBody>> {
@@ -30,13 +22,6 @@ pub fn refuse_browser(headers: &HeaderMap) -> Option<Response<PeerBody>> {
         || agents.any(|it| it.as_bytes().starts_with(b"Mozilla/"));
     let reason = "the peer port serves no browser: use a client URL\n";
     is_browser.then(|| text(StatusCode::PRECONDITION_FAILED, reason.to_owned()))
-}
-
-/// Reads `KIND/SENDER` in the path of a stream.
-pub(super) fn stream_of(path: &str) -> Result<(Kind, MemberId), Refusal> {
-    let (kind, from) = path.split_once('/').ok_or(handshake::BAD_PATH)?;
-    let kind = Kind::named(kind).ok_or(handshake::BAD_PATH)?;
-    Ok((kind, handshake::parse_id(from).ok_or(handshake::BAD_FROM)?))
 }
 
 /// Whether the caller of a long request may still use its name. An open name can close during the request.
@@ -52,137 +37,74 @@ pub(super) fn is_still_admitted(
 }
 
 impl PeerServer {
-    /// The member that has sent a request, if that is evident without a call back.
-    pub(super) fn evident_sender(&self, headers: &HeaderMap) -> Option<MemberId> {
-        self.identity.accepts(headers).ok()?;
-        let remote = self.peers.remote(handshake::sender(headers)?)?;
-        remote.admits(remote.signer(headers)).then_some(remote.id)
-    }
-
-    /// The member whose name the caller may use. The refusals come in etcd's order (PP-05).
-    pub(super) async fn named_sender(
+    /// The peer for which a request speaks, or None if it is served anonymously. `from` is the name that it uses.
+    /// `is_member` is called once its key counts.
+    pub(super) async fn caller(
         &self,
-        route: Named<'_>,
+        purpose: Purpose,
+        from: Option<MemberId>,
         headers: &HeaderMap,
-    ) -> Result<Arc<Remote>, Refusal> {
-        self.identity.accepts(headers)?;
-        let from = match route {
-            Named::Stream(path) => stream_of(path)?.1,
-            _ => handshake::sender(headers).ok_or(handshake::BAD_FROM)?,
+        is_member: &(dyn Fn() + Sync),
+    ) -> Result<Option<Arc<Remote>>, Refusal> {
+        let (peers, vetting) = (&self.peers, self.peers.vetting());
+        let mut remote = from.and_then(|it| peers.remote(it));
+        let signer = match &remote {
+            Some(remote) => remote.signer(headers),
+            None => from.and_then(|it| self.identity.credential.signer(it, headers)),
         };
-        let is_extension = matches!(route, Named::Extension(_));
-        if self.was_removed(from) || !is_extension && self.is_of_old_cluster(from, headers).await {
-            return Err(self.removal(route, from, headers));
+        let (caller, mut evidence) = (vetting.caller(from, signer, headers), Evidence::default());
+        loop {
+            evidence.known = remote.as_deref().map(Remote::known);
+            let question = match judge(&vetting.own(), purpose, &caller, &evidence) {
+                Outcome::Needs(question) => question,
+                Outcome::Anonymous => return Ok(None),
+                Outcome::Refused(reason) => {
+                    if let Some(peer) = from.filter(|_| reason == Reason::BothForced) {
+                        peers.forced_out_by(peer);
+                    }
+                    return Err(reason.into());
+                }
+                Outcome::Member(_) => break,
+            };
+            match (question, &remote) {
+                (Question::Search, _) => {
+                    remote = from.and_then(|it| self.search(it, headers));
+                    evidence.has_searched = true;
+                }
+                (Question::Read, _) => {
+                    let read = tokio::time::timeout(READ_TIMEOUT, self.api.context().linearize());
+                    evidence.has_read = Some(matches!(read.await, Ok(Ok(()))));
+                }
+                (Question::CallBack, Some(remote)) => {
+                    evidence.at_url = Some(remote.call_back(&caller, None).await);
+                }
+                (Question::CallNamedUrls, Some(remote)) => {
+                    let named = Some(handshake::peer_urls(headers));
+                    evidence.at_named_url = Some(remote.call_back(&caller, named).await);
+                }
+                (Question::Vet(found), Some(remote)) => {
+                    is_member();
+                    evidence.vetted = Some(remote.vet(&caller, found).await?);
+                }
+                (_, None) => return Err(Reason::Stranger.into()),
+            }
         }
-        if handshake::has_forced_out(headers) {
-            return Err(handshake::FORCED);
+        is_member();
+        // A state that comes from etcd has no pins. A peer with a key has them, also those of members that are down.
+        if purpose == Purpose::Stream && signer.is_some() && !peers.open_names().is_empty() {
+            peers.refresh_listing(None);
         }
-        if is_extension && !handshake::is_rusd(headers) {
-            return Err(handshake::NOT_RUSD);
-        }
-        self.peers.shared().check_history(headers)?;
-        self.identity.takes(headers)?;
-        self.peers.policies().admits(handshake::is_rusd(headers))?;
-        let sender = self.prove(from, headers).await?;
-        // This member may have dropped pins while it ran release 1.3.0. A peer with a key has them.
-        if matches!(route, Named::Stream(_))
-            && sender.signer(headers).is_some()
-            && !self.peers.open_names().is_empty()
-        {
-            self.peers.refresh_listing(None);
-        }
-        Ok(sender)
+        Ok(remote)
     }
 
-    /// The member that has sent one of etcd's requests without a sender. None if the name of any member is open.
-    pub(super) async fn unnamed_sender(
-        &self,
-        headers: &HeaderMap,
-    ) -> Result<Option<MemberId>, Refusal> {
-        let is_named = handshake::is_rusd(headers)
-            && self.identity.accepts(headers).is_ok()
-            && self.peers.shared().check_history(headers).is_ok();
-        if let Some(from) = handshake::sender(headers).filter(|it| !self.was_removed(*it))
-            && is_named
-            && self.prove(from, headers).await.is_ok()
-        {
-            return Ok(Some(from));
-        }
-        match self.peers.open_names().is_empty() {
-            true => Err(UNSIGNED),
-            false => Ok(None),
-        }
-    }
-
-    async fn prove(&self, from: MemberId, headers: &HeaderMap) -> Result<Arc<Remote>, Refusal> {
-        let known = self.peers.remote(from);
-        let signer = known.as_ref().and_then(|it| it.signer(headers));
-        if let Some(remote) = known.filter(|it| it.admits(signer)) {
-            return Ok(remote);
-        }
+    fn search(&self, from: MemberId, headers: &HeaderMap) -> Option<Arc<Remote>> {
         // This member may be behind. A leader is not, and the URLs in its flags may have new owners.
         if self.api.context().status.raft.leader() != Some(self.identity.member) {
             self.peers.refresh_listing(Some(from));
         }
         let introduced = self.identity.credential.introduced(from, headers);
-        let remote = self.peers.meet(from, introduced);
-        let remote = remote.ok_or(handshake::STRANGER)?;
-        if handshake::addressee(headers).is_some() && !self.identity.is_addressee(headers) {
-            return Err(handshake::NOT_ME);
-        }
-        match remote.admits_after_call_back(remote.signer(headers)).await {
-            true => Ok(remote),
-            false => Err(UNSIGNED),
-        }
-    }
-
-    /// The refusal of a former member. It needs no proof.
-    fn removal(&self, route: Named<'_>, from: MemberId, headers: &HeaderMap) -> Refusal {
-        let peers = &self.peers;
-        match route {
-            Named::Messages | Named::Image => UNPROCESSED,
-            Named::Extension(_) => handshake::REMOVED,
-            Named::Stream(_) if peers.vetting().is_misdirected(peers.shared(), headers) => {
-                handshake::NOT_ME
-            }
-            Named::Stream(_) => {
-                if handshake::has_forced_out(headers)
-                    && let Some(signer) = self.identity.credential.signer(from, headers)
-                {
-                    peers.forced_out_by(from, signer);
-                }
-                handshake::REMOVED
-            }
-        }
-    }
-
-    /// Whether a force, and no membership change, explains why a caller is refused as removed.
-    pub(super) fn is_from_forced_out(&self, headers: &HeaderMap) -> bool {
-        let sender = handshake::sender(headers);
-        sender.is_some_and(|it| self.peers.has_forced_out(it) || !self.was_removed(it))
-    }
-
-    fn was_removed(&self, member: MemberId) -> bool {
-        let published = self.api.context().published.load();
-        published.removed.contains(&member)
-    }
-
-    /// Whether this member was forced, and the sender joined the old cluster without this member learning of it. Every
-    /// member of the new cluster is listed after a linearizable read. Without a leader the sender is given the benefit
-    /// of the doubt, because it may be the new leader.
-    async fn is_of_old_cluster(&self, sender: MemberId, headers: &HeaderMap) -> bool {
-        let (context, peers) = (self.api.context(), &self.peers);
-        let is_unknown = || {
-            let members = &context.published.load().members;
-            members.iter().all(|member| member.id != sender.0)
-        };
-        if !peers.was_forced()
-            || !is_unknown()
-            || peers.vetting().is_from_after_force(peers.shared(), headers)
-        {
-            return false;
-        }
-        let read = tokio::time::timeout(OLD_CLUSTER_TIMEOUT, context.linearize()).await;
-        matches!(read, Ok(Ok(()))) && is_unknown()
+        let remote = self.peers.meet(from, introduced)?;
+        remote.dial_soon();
+        Some(remote)
     }
 }

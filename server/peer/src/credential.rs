@@ -1,4 +1,4 @@
-//! A member's signing key, and the headers that carry keys and signatures. `docs/dev/peer-keys.md` has the formats.
+//! A member's signing key, and the headers that carry keys and signatures. `docs/dev/peers.md` has the formats.
 
 use super::handshake;
 use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
@@ -13,7 +13,7 @@ use rusd_proto::membershippb::{Introduction, Pin};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-pub(super) const KEY: HeaderName = HeaderName::from_static("x-rusd-key");
+const KEY: HeaderName = HeaderName::from_static("x-rusd-key");
 pub(super) const PROOF: HeaderName = HeaderName::from_static("x-rusd-proof");
 const INTRODUCTION: HeaderName = HeaderName::from_static("x-rusd-introduction");
 const PINS: HeaderName = HeaderName::from_static("x-rusd-pins");
@@ -116,10 +116,12 @@ impl Credential {
         headers.extend(value.map(|it| (INTRODUCTION, it)));
     }
 
-    /// The key in a response, if `peer` of this cluster shows it.
-    pub fn key_of(&self, peer: MemberId, headers: &HeaderMap) -> Option<PublicKey> {
+    /// The member and the key that a response from this cluster shows.
+    pub fn shown(&self, headers: &HeaderMap) -> Option<(MemberId, PublicKey)> {
         let value = headers.get(KEY)?.to_str().ok()?;
-        decode(value.strip_prefix(&format!("{} {peer} ", self.cluster))?)
+        let value = value.strip_prefix(&format!("{} ", self.cluster))?;
+        let (member, key) = value.split_once(' ')?;
+        Some((handshake::parse_id(member)?, decode(key)?))
     }
 }
 

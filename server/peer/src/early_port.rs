@@ -4,10 +4,9 @@
 //! header and list their members. A process whose member does not run yet responds at once, with its standing in the
 //! same header.
 
-use super::credential::Credential;
 use super::join::{self, Found};
 use super::responses::PeerBody;
-use super::{dial, greeting, handshake, position};
+use super::{dial, greeting, handshake, hello};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::header::HOST;
@@ -17,7 +16,7 @@ use rusd_messages::{ClusterId, MemberId};
 use rusd_net::tls::Connector;
 use rusd_settings::{EtcdUrl, Urls};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 const HEADER: HeaderName = HeaderName::from_static("x-rusd-start");
@@ -81,8 +80,8 @@ pub struct EarlyPort {
     own: Urls,
     /// Tells this process's own question, which a list with another name for this member leads here.
     process: HeaderValue,
-    /// Set if the member sends signed requests before it runs.
-    credential: OnceLock<Arc<Credential>>,
+    /// The headers with this process's key and incarnation, once it has them.
+    identity: Mutex<HeaderMap>,
     /// The standing, and the calls since they were last taken, by the peer URLs of their senders.
     state: Mutex<(Standing, BTreeMap<String, Call>)>,
 }
@@ -93,7 +92,7 @@ impl EarlyPort {
         Self {
             own,
             process: rand::random::<u64>().into(),
-            credential: OnceLock::new(),
+            identity: Mutex::default(),
             state: Mutex::default(),
         }
     }
@@ -107,9 +106,13 @@ impl EarlyPort {
         self.state().0 = standing;
     }
 
-    /// Shows a key to the peers that call back.
-    pub fn show_key(&self, credential: Arc<Credential>) {
-        self.credential.get_or_init(|| credential);
+    /// Shows this process to the peers that call back. Call it before the first signed request.
+    pub fn show(&self, own: &handshake::Identity) {
+        *self.identity() = own.of_response();
+    }
+
+    fn identity(&self) -> MutexGuard<'_, HeaderMap> {
+        self.identity.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Takes the calls that have arrived since the last time.
@@ -130,9 +133,7 @@ impl EarlyPort {
         let mut response = greeting::not_started();
         let value = HeaderValue::try_from(standing.text()).ok()?;
         response.headers_mut().insert(HEADER, value);
-        if let Some(credential) = self.credential.get() {
-            credential.show(response.headers_mut());
-        }
+        response.headers_mut().extend(self.identity().clone());
         Some(response)
     }
 
@@ -178,7 +179,7 @@ impl EarlyPort {
                 let answer = standing.to_str().ok().and_then(parse_standing);
                 return (answer.unwrap_or(Answer::Opening), None);
             }
-            let claims = position::claims(&response.1).unwrap_or_default();
+            let claims = hello::claims(&response.1).unwrap_or_default();
             let Ok(found) = join::read(response) else {
                 continue;
             };

@@ -2,8 +2,10 @@
 //! etcd's. Do not reword them.
 
 use super::handshake::{self, Identity, Refusal};
+use super::refusals::reason_in;
 use super::stream::Kind;
 use http::{HeaderMap, StatusCode};
+use rusd_messages::judge::Reason;
 use rusd_messages::{MemberId, Published};
 use rusd_proto::etcdserverpb::Member;
 use std::fmt::Display;
@@ -65,8 +67,8 @@ pub(super) fn reader_rejected(
     (status, error): (StatusCode, &str),
     peer_cluster: &str,
 ) {
-    let is = |refusal: Refusal| (refusal.status, refusal.body) == (status, error);
-    if is(handshake::OTHER_CLUSTER) {
+    let reason = reason_in(status, error);
+    if reason == Some(Reason::OtherCluster) {
         member_line!(
             warn, own, "local-member-cluster-id" = %own.cluster, "remote-peer-id" = %peer,
             "remote-peer-cluster-id" = peer_cluster, error,
@@ -77,7 +79,7 @@ pub(super) fn reader_rejected(
             "remote-peer-id" = %peer, "remote-peer-cluster-id" = peer_cluster,
             "local-member-cluster-id" = %own.cluster, "request sent was ignored due to cluster ID mismatch"
         );
-    } else if is(handshake::INCOMPATIBLE) {
+    } else if reason == Some(Reason::Incompatible) {
         member_line!(
             warn, own, "remote-peer-id" = %peer, error,
             "request sent was ignored by remote peer due to server version incompatibility"
@@ -108,26 +110,26 @@ pub(super) fn unhealthy(peer: MemberId, error: &dyn Display) {
 pub(super) fn rejected(own: &Identity, request: &HeaderMap, refusal: Refusal, times: u64) {
     let from = handshake::sender(request).map(|from| from.to_string());
     let version = handshake::version_text(request);
-    match refusal {
-        handshake::OTHER_CLUSTER => member_line!(
+    match reason_in(refusal.status, refusal.body) {
+        Some(Reason::OtherCluster) => member_line!(
             warn, own, "local-member-cluster-id" = %own.cluster, "local-member-server-version" = own.version,
             "remote-peer-server-name" = from, "remote-peer-server-version" = version,
             "remote-peer-cluster-id" = cluster_text(request), times, "request cluster ID mismatch"
         ),
-        handshake::INCOMPATIBLE => member_line!(
+        Some(Reason::Incompatible) => member_line!(
             warn, own, "local-member-cluster-id" = %own.cluster, "local-member-server-version" = own.version,
             "remote-peer-server-name" = from, "remote-peer-server-version" = version, times,
             "failed version compatibility check"
         ),
-        handshake::REMOVED => member_line!(
+        Some(Reason::Removed) => member_line!(
             warn, own, "remote-peer-id-stream-handler" = %own.member, "remote-peer-id-from" = from, times,
             "rejected stream from remote peer because it was removed"
         ),
-        handshake::STRANGER => member_line!(
+        Some(Reason::Stranger) => member_line!(
             warn, own, "remote-peer-id-stream-handler" = %own.member, "remote-peer-id-from" = from,
             "cluster-id" = %own.cluster, times, "failed to find remote peer in cluster"
         ),
-        handshake::NOT_ME => member_line!(
+        Some(Reason::NotMe) => member_line!(
             warn, own, "remote-peer-id-stream-handler" = %own.member,
             "remote-peer-id-header" = request.get("x-raft-to").and_then(|to| to.to_str().ok()),
             "remote-peer-id-from" = from, "cluster-id" = %own.cluster, times, "ignored streaming request; ID mismatch"

@@ -1,4 +1,4 @@
-//! Who members say they are: the headers of their requests, and what is refused because of them (PP-03 to PP-08).
+//! The headers with which members describe themselves (PP-03 to PP-08). `hello` reads them for the judge.
 //!
 //! A header that etcd does not know says that more than etcd's protocol is understood, and by which rules the member
 //! goes (PP-83): `x-rusd-peer: 1; max-learners=1; capabilities=read-lease`. Unknown parts are ignored.
@@ -6,6 +6,7 @@
 use super::credential::Credential;
 use super::visit::Visitor;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use rusd_messages::judge::Program;
 use rusd_messages::participation::Verdict;
 use rusd_messages::{ClusterId, MemberId};
 use rusd_net::tls::Connector;
@@ -22,13 +23,11 @@ const CLUSTER: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 pub(super) const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
 const RUSD: HeaderName = HeaderName::from_static("x-rusd-peer");
 const INCARNATION: HeaderName = HeaderName::from_static("x-rusd-incarnation");
-/// Release 1.3.0 needs it from every member of rusd.
-const HAS_MODES: HeaderName = HeaderName::from_static("x-rusd-has-apply-modes");
 /// In the response to `/version`: the modes of the sender's log.
 pub(super) const MODES: HeaderName = HeaderName::from_static("x-rusd-apply-modes");
 /// In the response to `/version`, if the member compresses its log.
 pub(super) const LOG_COMPRESSION: HeaderName = HeaderName::from_static("x-rusd-log-compression");
-/// The history ID of the sender's data, in decimal.
+/// The history ID of the sender's data, in decimal. 2.0.0 reads it here, and later releases in the position.
 pub(super) const HISTORY: HeaderName = HeaderName::from_static("x-rusd-history");
 /// On a poll of a former peer: the sender has removed the addressee by `--force-new-cluster`.
 const FORCED_OUT: HeaderName = HeaderName::from_static("x-rusd-forced-out");
@@ -39,11 +38,10 @@ const VERSION_MIN_TEXT: &str = "3.0.0";
 const RUSD_PROTOCOL: &str = "1";
 const LEARNERS_MAX: &str = "max-learners=";
 const CAPABILITIES: &str = "capabilities=";
-/// Release 1.3.0 uses only the extensions that are named here. A name never changes its meaning.
-const OWN_CAPABILITIES: &str = "read-lease,facts,policies,leader-priority,history-bounds,membership,lease-times,\
-                                health,receipts,bound-proposals,relay,lease-batches,lease-terms";
-/// No header names the release, but this capability is new in 1.3.0.
-const NEW_IN_1_3: &str = "lease-batches";
+/// 2.0.0 reads both names. A name never changes its meaning.
+const OWN_CAPABILITIES: &str = "lease-batches,lease-terms";
+/// No header names the release, but this capability is new in 2.0.0.
+const NEW_IN_2_0: &str = "lease-terms";
 
 /// What this member says of itself.
 #[derive(Clone, Debug)]
@@ -77,75 +75,21 @@ pub struct Refusal {
     pub status: StatusCode,
     /// The body, without its line feed.
     pub body: &'static str,
+    /// Whether the response says that this member has forced the caller out.
+    pub has_forced_out: bool,
 }
 
 /// Why a request is refused, in words of its own.
 pub(super) const fn refusal(status: StatusCode, body: &'static str) -> Refusal {
-    Refusal { status, body }
-}
-
-/// The other side's version does not go with this one's.
-pub(crate) const INCOMPATIBLE: Refusal =
-    refusal(StatusCode::PRECONDITION_FAILED, "incompatible version");
-/// The other side is of another cluster.
-pub(crate) const OTHER_CLUSTER: Refusal =
-    refusal(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch");
-/// It has the same cluster ID, but from another bootstrap, restore or forced recovery.
-pub(crate) const OTHER_HISTORY: Refusal =
-    refusal(StatusCode::PRECONDITION_FAILED, "history ID mismatch");
-/// It asks for a stream that there is not.
-pub(crate) const BAD_PATH: Refusal = refusal(StatusCode::NOT_FOUND, "invalid path");
-/// It says no id of its own.
-pub(crate) const BAD_FROM: Refusal = refusal(StatusCode::NOT_FOUND, "invalid from");
-/// It was removed from the cluster. Whoever hears this stops for good (PP-08).
-pub const REMOVED: Refusal = refusal(StatusCode::GONE, "removed member");
-/// It is not a member that this one knows.
-pub(crate) const STRANGER: Refusal = refusal(StatusCode::NOT_FOUND, "error sender not found");
-/// It takes this member for another one.
-pub(crate) const NOT_ME: Refusal = refusal(StatusCode::PRECONDITION_FAILED, "to field mismatch");
-/// It has started with less data than it has had.
-pub(crate) const LOST_DATA: Refusal = refusal(
-    StatusCode::PRECONDITION_FAILED,
-    "the member has lost its data: remove it from the cluster, delete its data directory, and add it again",
-);
-/// It says that it has forced this member out. It may be a copy of a member, so only a dial of this member counts.
-pub const FORCED: Refusal = refusal(
-    StatusCode::PRECONDITION_FAILED,
-    "the sender has forced a new cluster",
-);
-/// It asks for what is only for members of rusd.
-pub(crate) const NOT_RUSD: Refusal = refusal(
-    StatusCode::PRECONDITION_FAILED,
-    "this is only for members of rusd",
-);
-/// Also for a sender that was removed: 403 and 410 would end a member of etcd for good (PP-08).
-pub(super) const UNPROCESSED: Refusal = refusal(
-    StatusCode::INTERNAL_SERVER_ERROR,
-    "error processing raft message",
-);
-const NO_MIXING: Refusal = refusal(
-    StatusCode::PRECONDITION_FAILED,
-    "members of etcd are refused, as the feature gate MixedCluster is off",
-);
-/// It is a member of rusd from before 1.3.0.
-pub(super) const OLD_RUSD: Refusal = refusal(
-    StatusCode::PRECONDITION_FAILED,
-    "a member runs a release of rusd before 1.3.0: upgrade every member to 1.3.0 first",
-);
-const UNFIT_RELEASE: Refusal = refusal(
-    StatusCode::PRECONDITION_FAILED,
-    "rusd mixes only with etcd 3.5.21 or a later 3.5, 3.6 and 3.7: upgrade etcd to one of those first",
-);
-
-/// Whether a member of etcd of this version may be in one cluster with this one: rusd knows how it applies the log
-/// (PP-59, PP-93).
-pub(crate) fn check_release(takes_etcd: bool, version: &str) -> Result<(), Refusal> {
-    match version.parse().ok().and_then(ApplyMode::of).is_some() {
-        _ if !takes_etcd => Err(NO_MIXING),
-        true => Ok(()),
-        false => Err(UNFIT_RELEASE),
+    Refusal {
+        status,
+        body,
+        has_forced_out: false,
     }
 }
+
+/// It asks for a stream that there is not.
+pub(crate) const BAD_PATH: Refusal = refusal(StatusCode::NOT_FOUND, "invalid path");
 
 impl Identity {
     /// The headers of a request to a recorded URL of another member.
@@ -184,7 +128,7 @@ impl Identity {
 
     /// The verdict, if the response to a request for a stream says that this member was removed from this cluster.
     pub(super) fn removal_in(&self, status: StatusCode, headers: &HeaderMap) -> Option<Verdict> {
-        let is_removed = status == REMOVED.status && cluster(headers) == Some(self.cluster);
+        let is_removed = status == StatusCode::GONE && cluster(headers) == Some(self.cluster);
         is_removed.then(|| match has_forced_out(headers) {
             true => Verdict::ForcedOut,
             false => Verdict::Removed,
@@ -199,7 +143,7 @@ impl Identity {
     }
 
     fn describe(&self) -> HeaderMap {
-        let mut headers = HeaderMap::from_iter([(HAS_MODES, HeaderValue::from_static("1"))]);
+        let mut headers = HeaderMap::new();
         if let Ok(version) = HeaderValue::try_from(&self.version) {
             headers.insert(VERSION, version);
         }
@@ -218,35 +162,13 @@ impl Identity {
         headers
     }
 
-    /// Whether the sender's version and cluster go with this member's; etcd looks at them in this order.
-    pub fn accepts(&self, headers: &HeaderMap) -> Result<(), Refusal> {
-        // A sender that says no version is one of etcd 2.0 (PP-06).
+    /// Whether each side's version is at least the other's minimum. A missing version is etcd 2.0 (PP-06).
+    pub(super) fn is_compatible(&self, headers: &HeaderMap) -> bool {
         let theirs = version(headers, &VERSION).unwrap_or((2, 0));
         let their_min = version(headers, &VERSION_MIN).unwrap_or((2, 0));
         let own = parse_version(&self.version).unwrap_or_default();
         let own_min = parse_version(VERSION_MIN_TEXT).unwrap_or_default();
-        if theirs < own_min || their_min > own {
-            return Err(INCOMPATIBLE);
-        }
-        // As text: another way to write the same number is another cluster (PP-04).
-        if text(headers, &CLUSTER) != Some(self.cluster.to_string().as_str()) {
-            return Err(OTHER_CLUSTER);
-        }
-        Ok(())
-    }
-
-    /// Whether the other side is of a kind that belongs to the cluster.
-    pub fn takes(&self, headers: &HeaderMap) -> Result<(), Refusal> {
-        match is_rusd(headers) {
-            true if is_old_rusd(headers) => Err(OLD_RUSD),
-            true => Ok(()),
-            false => check_release(self.takes_etcd, text(headers, &VERSION).unwrap_or_default()),
-        }
-    }
-
-    /// Whether the sender means this member.
-    pub(crate) fn is_addressee(&self, headers: &HeaderMap) -> bool {
-        text(headers, &TO) == Some(self.member.to_string().as_str())
+        theirs >= own_min && their_min <= own
     }
 }
 
@@ -255,14 +177,15 @@ pub fn is_rusd(headers: &HeaderMap) -> bool {
     headers.contains_key(RUSD)
 }
 
-/// Whether the other side is a member of rusd from before 1.3.0.
-pub(super) fn is_old_rusd(headers: &HeaderMap) -> bool {
-    is_rusd(headers) && !has_capability(headers, NEW_IN_1_3)
-}
-
-pub(super) fn has_capability(headers: &HeaderMap, name: &str) -> bool {
+/// The other side's program. `version` is the version of etcd that it reports (PP-59, PP-93).
+pub(super) fn program(headers: &HeaderMap, version: &str) -> Program {
     let names = rusd_parameter(headers, CAPABILITIES).unwrap_or_default();
-    names.split(',').any(|it| it.trim() == name)
+    match is_rusd(headers) {
+        true if names.split(',').any(|it| it.trim() == NEW_IN_2_0) => Program::Rusd,
+        true => Program::OldRusd,
+        false if version.parse().ok().and_then(ApplyMode::of).is_some() => Program::Etcd,
+        false => Program::UnknownEtcd,
+    }
 }
 
 /// Says that the sender has forced the addressee out.
@@ -300,9 +223,18 @@ pub fn sender(headers: &HeaderMap) -> Option<MemberId> {
     parse_id(text(headers, &FROM)?)
 }
 
-/// Whom a request is meant for.
+/// Whom a request is meant for. An unreadable ID is 0, which no member has.
 pub(super) fn addressee(headers: &HeaderMap) -> Option<MemberId> {
-    parse_id(text(headers, &TO)?)
+    let id = exact_id(headers, &TO).unwrap_or_default();
+    headers.contains_key(TO).then_some(MemberId(id))
+}
+
+/// etcd compares these IDs as text, so another way to write the same number is another ID (PP-04).
+fn exact_id(headers: &HeaderMap, name: &HeaderName) -> Option<u64> {
+    let text = text(headers, name)?;
+    parse_id(text)
+        .filter(|it| it.to_string() == text)
+        .map(|it| it.0)
 }
 
 /// The sender's own addresses.
@@ -316,8 +248,7 @@ pub fn peer_urls(headers: &HeaderMap) -> Vec<String> {
 
 /// The cluster that an answer comes from.
 pub fn cluster(headers: &HeaderMap) -> Option<ClusterId> {
-    let id = text(headers, &CLUSTER)?;
-    u64::from_str_radix(id, 16).ok().map(ClusterId)
+    exact_id(headers, &CLUSTER).map(ClusterId)
 }
 
 /// An id as it is written in paths and headers.
@@ -346,16 +277,12 @@ mod tests {
 
     #[test]
     fn pp_59_only_releases_with_a_known_apply_mode_are_taken() {
+        let program = |version| program(&HeaderMap::new(), version);
         for version in ["3.5.21", "3.6.0", "3.6.100", "3.7.0", "3.7.3-k3s1"] {
-            assert_eq!(check_release(true, version), Ok(()), "{version}");
-            assert_eq!(check_release(false, version), Err(NO_MIXING));
+            assert_eq!(program(version), Program::Etcd, "{version}");
         }
         for version in ["", "3.4.37", "3.5.20", "3.7.x", "3.8.1", "3.70.1"] {
-            assert_eq!(
-                check_release(true, version),
-                Err(UNFIT_RELEASE),
-                "{version}"
-            );
+            assert_eq!(program(version), Program::UnknownEtcd, "{version}");
         }
     }
 
@@ -378,31 +305,22 @@ mod tests {
         let headers = identity.of_response();
         assert!(is_rusd(&headers));
         assert_eq!(learners_max(&headers), Some(3));
-        assert_eq!(identity.takes(&headers), Ok(()));
-        let names = rusd_parameter(&headers, CAPABILITIES).unwrap();
-        assert!(
-            names.split(',').count() == 13 && !names.contains(' '),
-            "{names}"
-        );
+        assert_eq!(program(&headers, ""), Program::Rusd);
         let earlier = HeaderMap::from_iter([(RUSD, HeaderValue::from_static(RUSD_PROTOCOL))]);
         assert_eq!((is_rusd(&earlier), learners_max(&earlier)), (true, None));
-        assert_eq!(identity.takes(&earlier), Err(OLD_RUSD));
     }
 
     #[test]
-    fn a_release_before_1_3_0_is_known_by_its_capabilities() {
-        for (value, is_old) in [
-            ("1; max-learners=1", true),
-            ("1; capabilities=read-lease,relay", true),
-            ("1; capabilities=lease-batches-2; other=lease-batches", true),
-            (
-                "2; other; capabilities=later, lease-batches; max-learners=1",
-                false,
-            ),
+    fn a_release_before_2_0_0_is_known_by_its_capabilities() {
+        use Program::{OldRusd, Rusd};
+        for (value, expected) in [
+            ("1; max-learners=1", OldRusd),
+            ("1; capabilities=relay,lease-batches", OldRusd),
+            ("1; capabilities=lease-terms-2; other=lease-terms", OldRusd),
+            ("2; other; capabilities=later, lease-terms; x=1", Rusd),
         ] {
             let headers = HeaderMap::from_iter([(RUSD, HeaderValue::from_static(value))]);
-            assert_eq!(is_old_rusd(&headers), is_old, "{value}");
+            assert_eq!(program(&headers, ""), expected, "{value}");
         }
-        assert!(!is_old_rusd(&HeaderMap::new()));
     }
 }

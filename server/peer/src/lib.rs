@@ -11,11 +11,13 @@
 //! | file | holds |
 //! |---|---|
 //! | `server`, `routes`, `responses` | the peer port: what others ask |
-//! | `access`, `credential`, `listing` | who may ask: the check, the keys, and the members that others list |
+//! | `access`, `refusals` | runs the judge of callers, and words its verdicts |
+//! | `credential`, `listing` | the keys, and the members that others list |
 //! | `remote` | one other member: its streams are dialled, and dialled again |
 //! | `peers`, `shared` | the members to dial, and what their connections share |
-//! | `handshake`, `trust` | who a member says it is, what is refused, and what peers say of this member |
-//! | `vetting`, `position` | the reports from which Raft tells copies and forks |
+//! | `handshake`, `hello` | the headers with which members describe themselves |
+//! | `vetting`, `trust` | the reports from which Raft tells copies and forks; the polls of former peers |
+//! | `quorum_wait` | why a starting member has no leader |
 //! | `stream`, `messages`, `appends`, `frame` | what the streams carry, and how it is written |
 //! | `compression` | the entries that a stream carries compressed |
 //! | `dial` | connections |
@@ -30,7 +32,6 @@
 //! | `presence` | whether a member runs, for a snapshot without a quorum |
 //! | `archives` | the backup archives that the members have had |
 //! | `tunnels` | the connections on which a member relays its clients' calls |
-//! | `policy_gate` | keeps etcd out while there are quotas or rate limits |
 //! | `greeting` | the reports of `--auto-membership` |
 //! | `leadership`, `lease_times` | the notices of `--leader-priority`; the times of leases after a handover |
 //! | `lease_batches` | a follower's renewals and TTL queries, on one connection to the leader |
@@ -53,6 +54,7 @@ mod events;
 mod frame;
 mod greeting;
 mod handshake;
+mod hello;
 mod join;
 mod leadership;
 mod lease_batches;
@@ -63,11 +65,11 @@ mod metrics;
 pub mod mixed;
 mod neighbours;
 mod peers;
-mod policy_gate;
-mod position;
 mod presence;
 mod questions;
+mod quorum_wait;
 mod redial;
+mod refusals;
 mod remote;
 mod responses;
 mod routes;
@@ -98,7 +100,6 @@ pub use lease_times::LeaseTimesLink;
 pub use listing::Listing;
 pub use neighbours::{Misfit, Newcomer};
 pub use peers::{PeerLinks, Peers};
-pub use policy_gate::PolicyGate;
 pub use presence::PortProber;
 pub use questions::ask_leader;
 pub use responses::PeerBody;
@@ -109,4 +110,4 @@ pub use stream::{Incoming, Kind};
 pub use survey::Survey;
 pub use trust::poll_former_peers;
 pub use tunnels::{Tunnels, Upgrading};
-pub use vetting::Vetting;
+pub use vetting::{Background, Vetting};

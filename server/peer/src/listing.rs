@@ -1,8 +1,7 @@
 //! The members and pins that other members list. A member that is behind recognizes its callers by them.
 
-use super::position::Position;
 use super::remote::Remote;
-use super::shared::Shared;
+use super::vetting::Vetting;
 use super::{credential, join};
 use futures_util::future::join_all;
 use rusd_messages::peer_keys::PublicKey;
@@ -91,11 +90,11 @@ impl Listing {
     /// them responds, it asks those of `--initial-cluster` or `--discovery-srv`.
     pub(super) fn refresh(
         self: &Arc<Self>,
-        shared: &Shared,
+        vetting: &Arc<Vetting>,
         unknown: Option<MemberId>,
         done: impl FnOnce() + Send + 'static,
     ) {
-        let mut state = self.state();
+        let (mut state, shared) = (self.state(), &vetting.shared);
         if shared.clock.now_ms() < state.next_ms {
             return;
         }
@@ -107,15 +106,15 @@ impl Listing {
         let known = known.filter(|it| it.0 != own && !published.removed.contains(&MemberId(it.0)));
         let known: std::collections::BTreeSet<_> = known.flat_map(|it| it.1).collect();
         let urls: Vec<EtcdUrl> = known.iter().filter_map(|it| it.parse().ok()).collect();
-        let (listing, shared) = (self.clone(), shared.clone());
+        let (listing, vetting) = (self.clone(), vetting.clone());
         rusd_messages::spawn(async move {
-            let mut lists = ask_all(&shared, &urls).await;
+            let mut lists = ask_all(&vetting, &urls).await;
             if lists.is_empty() && unknown.is_some() {
                 let urls = match &listing.records {
                     Some(records) => discovery::srv_urls(records).await,
                     None => listing.initial.clone(),
                 };
-                lists = ask_all(&shared, &urls).await;
+                lists = ask_all(&vetting, &urls).await;
             }
             if let Some(caller) = unknown.filter(|_| lists.is_empty())
                 && listing.warned.due("unanswered", 1).is_some()
@@ -127,7 +126,7 @@ impl Listing {
                 );
             }
             let mut state = listing.state();
-            state.next_ms = shared.clock.now_ms() + PAUSE_MS;
+            state.next_ms = vetting.shared.clock.now_ms() + PAUSE_MS;
             if !lists.is_empty() {
                 state.lists = lists;
             }
@@ -137,28 +136,23 @@ impl Listing {
     }
 }
 
-async fn ask_all(shared: &Shared, urls: &[EtcdUrl]) -> Vec<List> {
-    let responses = join_all(urls.iter().take(URLS_MAX).map(|it| ask(shared, it))).await;
+async fn ask_all(vetting: &Vetting, urls: &[EtcdUrl]) -> Vec<List> {
+    let responses = join_all(urls.iter().take(URLS_MAX).map(|it| ask(vetting, it))).await;
     let mut lists: Vec<List> = responses.into_iter().flatten().collect();
     lists.sort_by_key(|it| std::cmp::Reverse(it.applied));
     lists
 }
 
 /// None unless another member of this cluster responds.
-async fn ask(shared: &Shared, url: &EtcdUrl) -> Option<List> {
-    let identity = &shared.identity;
-    let headers = identity.of_unsigned_request();
-    let response = join::request(&identity.connector, url, headers, shared.dial_timeout);
+async fn ask(vetting: &Vetting, url: &EtcdUrl) -> Option<List> {
+    let (own, timeout) = (&vetting.shared.identity, vetting.shared.dial_timeout);
+    let response = join::request(&own.connector, url, own.of_unsigned_request(), timeout);
     let response = response.await.ok()?;
-    let position = Position::of(&response.1).unwrap_or_default();
-    let pins = credential::read_pins(&response.1);
-    let found = join::read(response).ok()?;
-    let is_peer = found.cluster == identity.cluster
-        && position.member != identity.member.0
-        && shared.may_share_history(&position);
-    is_peer.then_some(List {
-        applied: position.applied,
-        members: found.members,
-        pins,
-    })
+    let peer = vetting.hello(&response.1);
+    let list = List {
+        applied: peer.process.applied.unwrap_or_default().0,
+        pins: credential::read_pins(&response.1),
+        members: join::read(response).ok()?.members,
+    };
+    (vetting.own().shares_cluster(&peer) && peer.member != Some(own.member)).then_some(list)
 }

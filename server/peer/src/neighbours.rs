@@ -1,11 +1,12 @@
 //! Whether a member without data fits to those that are there: their releases, the version of their cluster (PP-43),
 //! and whether it is time for one more member of rusd among members of etcd. One that does not has written nothing yet.
 
-use super::dial;
 use super::handshake::{self, parse_version};
+use super::{dial, refusals};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::StatusCode;
+use rusd_messages::judge::{Own, Program, Reason};
 use rusd_net::tls::Connector;
 use rusd_proto::apply_mode::{Modes, SUPPORTED};
 use rusd_proto::release::Release;
@@ -34,7 +35,7 @@ pub enum Misfit {
     Unsupported(Release),
     #[error("{}", rusd_disk::inherited::UnknownPatch(*.0))]
     UnknownPatch(u64),
-    #[error("cannot join the member at {0}: {reason}", reason = handshake::OLD_RUSD.body)]
+    #[error("cannot join the member at {0}: {reason}", reason = refusals::text(Reason::OldRusd))]
     OldRusd(String),
     #[error("the member at {url} is etcd {version}: {reason}")]
     Release {
@@ -78,7 +79,7 @@ pub(super) struct Neighbour {
     pub(super) url: EtcdUrl,
     pub(super) is_rusd: bool,
     pub(super) compresses_log: bool,
-    pub(super) is_old_rusd: bool,
+    pub(super) program: Program,
     /// None of etcd.
     pub(super) modes: Option<Modes>,
     pub(super) versions: Versions,
@@ -115,12 +116,15 @@ pub(super) async fn meet(
 ) -> Result<Vec<Neighbour>, Misfit> {
     let answers = join_all(members.iter().map(|urls| ask(connector, urls, timeout))).await;
     let met: Vec<Neighbour> = answers.into_iter().flatten().collect();
-    if let Some(old) = met.iter().find(|one| one.is_old_rusd) {
-        return Err(Misfit::OldRusd(old.url.to_string()));
-    }
-    for one in met.iter().filter(|one| !one.is_rusd) {
-        handshake::check_release(takes_etcd, &one.versions.etcdserver)
-            .map_err(|refusal| one.misfit(refusal.body))?;
+    let own = Own {
+        refuses_etcd: (!takes_etcd).then_some(Reason::NoMixing),
+        ..Own::default()
+    };
+    for one in &met {
+        own.mixes_with(one.program).map_err(|reason| match reason {
+            Reason::OldRusd => Misfit::OldRusd(one.url.to_string()),
+            reason => one.misfit(refusals::text(reason)),
+        })?;
     }
     Ok(met)
 }
@@ -179,14 +183,14 @@ pub(super) async fn ask(
     for url in urls {
         if let Ok((_, headers, body)) =
             dial::get(connector, url, "/version", Bytes::new(), timeout).await
-            && let Ok(versions) = serde_json::from_slice(&body)
+            && let Ok(versions) = serde_json::from_slice::<Versions>(&body)
         {
             let (url, is_rusd) = (url.clone(), handshake::is_rusd(&headers));
             let modes = headers.get(handshake::MODES);
             return Some(Neighbour {
                 url,
                 is_rusd,
-                is_old_rusd: handshake::is_old_rusd(&headers),
+                program: handshake::program(&headers, &versions.etcdserver),
                 compresses_log: headers.contains_key(handshake::LOG_COMPRESSION),
                 modes: modes.and_then(|modes| modes.to_str().ok()?.parse().ok()),
                 versions,

@@ -4,7 +4,6 @@
 use super::compression::Prefixes;
 use super::lease_times::LeaseTimesLink;
 use super::listing::Listing;
-use super::policy_gate::PolicyGate;
 use super::remote::{Reading, Remote};
 use super::shared::Shared;
 use super::stream::Kind;
@@ -15,8 +14,7 @@ use rusd_doctor::facts::PeerFault;
 use rusd_messages::cells::outbox::{LinkReader, Outbox, PeerQueue};
 use rusd_messages::leadership::Notice;
 use rusd_messages::members::MembersChanged;
-use rusd_messages::participation::{FormerPeer, PeerVerdict, Verdict};
-use rusd_messages::peer_keys::PublicKey;
+use rusd_messages::participation::{PeerVerdict, Verdict};
 use rusd_messages::{Delivery, MemberId, Port, Published};
 use rusd_proto::apply_mode::Modes;
 use rusd_settings::EtcdUrl;
@@ -40,10 +38,7 @@ pub struct Peers {
     shared: Shared,
     verdicts: Port<PeerVerdict>,
     vetting: Arc<Vetting>,
-    /// The members that this one has forced out.
-    former: Vec<FormerPeer>,
     modes: ModeView,
-    policies: Arc<PolicyGate>,
     pub(super) notices: Port<Notice>,
     pub(super) lease_times: LeaseTimesLink,
     pub(super) archives: OnceLock<Arc<super::archives::Archives>>,
@@ -69,10 +64,6 @@ pub struct PeerLinks {
     pub lease_times: LeaseTimesLink,
     /// The apply modes to report.
     pub modes: ModeView,
-    /// Refuses etcd while there are policies.
-    pub policies: PolicyGate,
-    /// The members that this one has forced out.
-    pub former: Vec<FormerPeer>,
     /// A caller that the applied state lacks is dialled if this lists it.
     pub listing: Listing,
     /// Entries under these key prefixes are compressed, for each peer that offers to decompress them.
@@ -92,14 +83,12 @@ struct Peer {
 
 impl Peers {
     /// Nobody yet.
-    pub fn new(shared: Shared, links: PeerLinks) -> Self {
+    pub fn new(links: PeerLinks) -> Self {
         Self {
-            shared,
+            shared: links.vetting.shared.clone(),
             verdicts: links.verdicts,
             vetting: Arc::new(links.vetting),
-            former: links.former,
             modes: links.modes,
-            policies: Arc::new(links.policies),
             notices: links.notices,
             lease_times: links.lease_times,
             archives: OnceLock::new(),
@@ -125,66 +114,20 @@ impl Peers {
             .collect()
     }
 
-    /// Says which voters this member has no connection to, and why.
-    pub fn absent_voters(&self) -> String {
-        let published = self.shared.published.load();
-        let voters = || published.members.iter().filter(|it| !it.is_learner);
-        let absent = voters().filter_map(|member| {
-            let id = MemberId(member.id);
-            let remote = self.remote(id)?;
-            let cause = match remote.fault() {
-                Some(PeerFault::Forked) => "the history has forked".to_owned(),
-                Some(PeerFault::Failed(error)) => error,
-                _ if self.shared.connections.get(id).is_some() => return None,
-                _ => remote
-                    .last_failure()
-                    .unwrap_or_else(|| "no response".to_owned()),
-            };
-            let name = match member.name.as_str() {
-                "" => id.to_string(),
-                name => name.to_owned(),
-            };
-            Some(format!(
-                "{name} at {} ({cause})",
-                member.peer_ur_ls.join(",")
-            ))
-        });
-        let (mut absent, count) = (Vec::from_iter(absent), voters().count());
-        absent.sort();
-        let needed = format!("a leader needs {} of {count} voters", count / 2 + 1);
-        match absent.is_empty() {
-            true => format!("{needed}, and all are connected"),
-            false => format!(
-                "{needed}, and there is no connection to {}",
-                absent.join(", ")
-            ),
-        }
-    }
-
     pub(super) fn modes(&self) -> Modes {
         **self.modes.load()
     }
 
-    pub(super) fn policies(&self) -> &PolicyGate {
-        &self.policies
+    /// A peer that this member has forced out has proved that it has forced this member out too.
+    pub(super) fn forced_out_by(&self, peer: MemberId) {
+        // If the queue is full, its next poll says so again.
+        let verdict = Verdict::ForcedOut;
+        let _full = self.verdicts.tell(PeerVerdict { peer, verdict });
     }
 
-    pub(super) fn was_forced(&self) -> bool {
-        !self.former.is_empty()
-    }
-
-    pub(super) fn has_forced_out(&self, peer: MemberId) -> bool {
-        self.former.iter().any(|it| it.id == peer)
-    }
-
-    /// A caller that this member has removed says that it has forced this member out too. That counts only with the key
-    /// that the peer had pinned.
-    pub(super) fn forced_out_by(&self, peer: MemberId, signer: PublicKey) {
-        if (self.former.iter()).any(|it| (it.id, it.key) == (peer, Some(signer))) {
-            // If the queue is full, its next poll says so again.
-            let verdict = Verdict::ForcedOut;
-            let _full = self.verdicts.tell(PeerVerdict { peer, verdict });
-        }
+    /// All peers, also those that the applied state lacks.
+    pub(super) fn remotes(&self) -> Vec<Arc<Remote>> {
+        self.lock().values().map(|it| it.remote.clone()).collect()
     }
 
     /// The peers whose names any caller can use.
@@ -197,7 +140,7 @@ impl Peers {
     /// Asks the other members for their lists, and takes their pins. `unknown` is a caller that was not recognized.
     pub(super) fn refresh_listing(self: &Arc<Self>, unknown: Option<MemberId>) {
         let peers = self.clone();
-        self.listing.refresh(&self.shared, unknown, move || {
+        self.listing.refresh(&self.vetting, unknown, move || {
             for peer in peers.lock().values() {
                 peers.listing.report_pin(&peer.remote);
             }
@@ -338,8 +281,7 @@ impl Peers {
             urls,
             self.shared.clone(),
             self.verdicts.clone(),
-            self.vetting.add(id, self.shared.clone(), queue.clone()),
-            self.policies.clone(),
+            self.vetting.add(id, queue.clone()),
             Reading {
                 runtime: self.reading.clone(),
                 compressed: self.compressed.clone(),

@@ -1,7 +1,7 @@
 //! What this member does about one other member, for as long as both belong to the cluster: dials its two streams,
 //! sends single messages while the other side has not dialled ours, and remembers since when they are connected.
 
-mod keys;
+mod call_back;
 mod posts;
 mod probe;
 mod reading;
@@ -10,12 +10,11 @@ pub(super) use reading::Reading;
 
 use super::dial::{self, DialError, Driver};
 use super::frame::FrameError;
-use super::handshake::{self, LOST_DATA, Refusal};
-use super::policy_gate::PolicyGate;
+use super::handshake::{self, Refusal};
 use super::shared::Shared;
 use super::stream::Kind;
 use super::vetting::Vetted;
-use super::{compression, events, metrics, redial};
+use super::{compression, events, metrics, redial, refusals};
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
 use rusd_doctor::facts::PeerFault;
@@ -23,8 +22,10 @@ use rusd_messages::MemberId;
 use rusd_messages::Port;
 use rusd_messages::cells::connections::Connection;
 use rusd_messages::cells::outbox::{Link, PeerQueue};
+use rusd_messages::judge::Reason;
 use rusd_messages::participation::{PeerVerdict, Verdict};
 use rusd_messages::raft::PeerEvent;
+use rusd_messages::vetting::{Contact, Judgement};
 use rusd_settings::EtcdUrl;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -42,13 +43,12 @@ const IDLE_MAX: usize = 32;
 #[derive(Debug)]
 pub struct Remote {
     pub(super) id: MemberId,
-    keys: keys::Keys,
+    learned: call_back::Learned,
     shared: Shared,
     verdicts: Port<PeerVerdict>,
     vetted: Arc<Vetted>,
     /// Why a stream ended last, and whether that [has a cause](StreamEnd::has_cause).
     failure: Mutex<Option<(String, bool)>>,
-    policies: Arc<PolicyGate>,
     reading: Reading,
     urls: Mutex<Vec<EtcdUrl>>,
     /// Which URL is in use. Any failure moves on to the next, for all connections (PP-10).
@@ -140,8 +140,8 @@ enum StreamEnd {
     },
     #[error("the peer sent a message with another member's ID")]
     Impostor,
-    #[error("{0}")]
-    Excluded(&'static str),
+    #[error("{}", .0.body)]
+    Excluded(Refusal),
     #[error(transparent)]
     Frame(#[from] FrameError),
     #[error("the connection failed: {0}")]
@@ -165,7 +165,7 @@ impl StreamEnd {
             }
             Self::Dial(error) => error.is_unresolved(),
             Self::Refused { status, .. } => *status == StatusCode::PRECONDITION_FAILED,
-            Self::Excluded(reason) => *reason == handshake::OLD_RUSD.body,
+            Self::Excluded(refusal) => *refusal == Reason::OldRusd.into(),
             _ => false,
         }
     }
@@ -188,17 +188,15 @@ impl Remote {
         shared: Shared,
         verdicts: Port<PeerVerdict>,
         vetted: Arc<Vetted>,
-        policies: Arc<PolicyGate>,
         reading: Reading,
     ) -> Self {
         Self {
             id,
-            keys: keys::Keys::default(),
+            learned: call_back::Learned::default(),
             shared,
             verdicts,
             vetted,
             failure: Mutex::default(),
-            policies,
             reading,
             urls: Mutex::new(urls),
             url: AtomicUsize::new(0),
@@ -225,20 +223,14 @@ impl Remote {
         self.absence.end();
     }
 
-    /// Whether the word of a caller counts as this member's.
-    pub(super) async fn admit(&self, headers: &HeaderMap) -> Result<(), Refusal> {
+    /// A request has come in its name, so it may be back. Only the dial of a stream shows a peer that has no key.
+    pub(super) fn dial_soon(&self) {
         self.absence.end();
-        let urls = self
-            .urls
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
-        self.vetted.admit(urls, headers).await
     }
 
     /// Whether it has no reason to send single messages. A broken stream of appends can look open until its next
     /// heartbeat, and carries nothing else.
-    pub(super) fn is_heard_on_streams(&self) -> bool {
+    fn is_heard_on_streams(&self) -> bool {
         self.reads_messages.load(Ordering::Relaxed) && self.shared.hears_streams_of(self.id)
     }
 
@@ -323,7 +315,7 @@ impl Remote {
     }
 
     /// There is one verdict for each stream and dial. The actor refuses it only after it has stopped.
-    fn report(&self, verdict: Verdict) {
+    pub(super) fn report(&self, verdict: Verdict) {
         let peer = self.id;
         let _stopped = self.verdicts.deliver(PeerVerdict { peer, verdict });
     }
@@ -405,17 +397,23 @@ impl Remote {
     ) -> Result<std::convert::Infallible, StreamEnd> {
         let dialed = self.dial_stream(kind).await;
         let (response, mut driver) = dialed.inspect_err(|_| self.note_end(kind))?;
-        let status = response.status();
-        self.note_response(kind, status, response.headers());
+        let (status, peer) = (response.status(), self.vetted.own.hello(response.headers()));
+        self.note_response(kind, status, &peer);
         if status != StatusCode::OK {
             if let Some(verdict) = self.shared.identity.removal_in(status, response.headers()) {
                 return Err(StreamEnd::Removed(verdict));
             }
             let cluster = events::cluster_text(response.headers());
-            let headers = response.headers().clone();
             let body = dial::reason(&driver.until(dial::small_body(response)).await?);
-            let _refused_anyway = self.vetted.answered(&headers, status, &body).await;
-            if (status, body.as_str()) == (LOST_DATA.status, LOST_DATA.body) {
+            let theirs = match refusals::reason_in(status, &body) {
+                Some(Reason::Process(judgement)) => Some(judgement),
+                _ => None,
+            };
+            let _refused_anyway = self
+                .vetted
+                .responded(Contact::Answered(theirs), &peer)
+                .await;
+            if theirs == Some(Judgement::LostData) {
                 return Err(StreamEnd::KnowsMore);
             }
             return Err(StreamEnd::Refused {
@@ -424,24 +422,28 @@ impl Remote {
                 cluster,
             });
         }
-        let vetted = self.vetted.answered(response.headers(), status, "").await;
-        let is_rusd = handshake::is_rusd(response.headers());
-        let taken = self.shared.identity.takes(response.headers());
-        if let Err(refusal) = taken.and_then(|()| self.policies.admits(is_rusd)) {
-            let (version, reason) = (handshake::version_text(response.headers()), refusal.body);
+        let vetted = self.vetted.responded(Contact::Answered(None), &peer).await;
+        let is_rusd = peer.program.is_rusd();
+        if let Err(reason) = self.vetted.own.own().mixes_with(peer.program) {
             return Err(match is_rusd {
-                true => StreamEnd::Excluded(reason),
-                false => StreamEnd::Unwelcome { version, reason },
+                true => StreamEnd::Excluded(reason.into()),
+                false => StreamEnd::Unwelcome {
+                    version: handshake::version_text(response.headers()),
+                    reason: refusals::text(reason),
+                },
             });
         }
-        vetted.map_err(|refusal| StreamEnd::Excluded(refusal.body))?;
+        vetted.map_err(StreamEnd::Excluded)?;
         let window = compression::agreed(response.headers(), self.shared.budget)?;
         events::reader_established(&self.shared.identity, self.id, kind);
         logged.is_established = true;
         let opened = Instant::now();
         let _open = Open::new(self, kind, response.headers());
         self.report(Verdict::NoObjection);
-        let process = handshake::incarnation(response.headers()).unwrap_or_default();
+        if kind == Kind::Messages {
+            self.report(Verdict::Linked);
+        }
+        let process = peer.process.incarnation.unwrap_or_default();
         // Dropping the set ends the reader.
         let mut reader = JoinSet::new();
         reader.spawn_on(
@@ -543,7 +545,9 @@ impl Remote {
         let response = answer.map_err(|_| DialError::Timeout(timeout))??;
         let status = response.status();
         if path == dial::PROBE_PATH {
-            self.vetted.probed(response.headers()).await;
+            // A process may join after its streams are established.
+            let peer = self.vetted.own.hello(response.headers());
+            let _next_probe_repeats_it = self.vetted.responded(Contact::Probed, &peer).await;
         }
         let body = dial::body(response, dial::response_bytes_max(path));
         let body = tokio::time::timeout(timeout, body).await;

@@ -1,10 +1,12 @@
 //! The routes of the peer port, each with its method and its callers.
 
+use super::stream::Kind;
 use super::{
     archives, batch, comparison, diagnosis, dial, leadership, lease_batches, lease_times, mixed,
     snapshot, tunnels,
 };
 use http::Method;
+use rusd_messages::judge::Purpose;
 
 /// A route, by the callers that it serves.
 #[derive(Clone, Copy, Debug)]
@@ -37,8 +39,10 @@ pub(super) enum Unnamed<'a> {
 /// Routes for a caller that may use the name of a member.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Named<'a> {
-    /// With `KIND/SENDER`.
-    Stream(&'a str),
+    /// With the sender's ID.
+    Stream(Kind, &'a str),
+    /// A stream of a kind that does not exist.
+    NoStream,
     Messages,
     Image,
     Extension(Extension<'a>),
@@ -58,7 +62,9 @@ pub(super) enum Extension<'a> {
     Leadership,
     LeaseTimes,
     LeaseLink,
-    Tunnel,
+    Tunnel {
+        opens: bool,
+    },
 }
 
 impl<'a> Route<'a> {
@@ -78,7 +84,13 @@ impl<'a> Route<'a> {
             "/leases" => post(U(Unnamed::Renew)),
             dial::LEASE_PATH => post(U(Unnamed::TimeToLive)),
             _ if let Some(id) = below("/members/promote/") => post(U(Unnamed::Promote(id))),
-            _ if let Some(rest) = below("/raft/stream/") => get(N(Named::Stream(rest))),
+            _ if let Some(rest) = below("/raft/stream/") => {
+                let stream = |(kind, from)| Some(Named::Stream(Kind::named(kind)?, from));
+                get(N(rest
+                    .split_once('/')
+                    .and_then(stream)
+                    .unwrap_or(Named::NoStream)))
+            }
             "/raft" | batch::PATH => post(N(Named::Messages)),
             snapshot::IMAGE_PATH => post(N(Named::Image)),
             snapshot::LINEAGE_PATH => get(own(Extension::Lineage)),
@@ -90,8 +102,32 @@ impl<'a> Route<'a> {
             leadership::PATH => post(own(Extension::Leadership)),
             lease_times::PATH => post(own(Extension::LeaseTimes)),
             lease_batches::PATH => post(own(Extension::LeaseLink)),
-            _ if path.starts_with(tunnels::PREFIX) => get(own(Extension::Tunnel)),
+            _ if path.starts_with(tunnels::PREFIX) => get(own(Extension::Tunnel {
+                opens: path.starts_with(tunnels::OPEN_PATH),
+            })),
             _ => return None,
         })
+    }
+
+    /// What the judge must know of the route. `has_open_name` says whether any peer needs no key.
+    pub(super) fn purpose(self, has_open_name: impl FnOnce() -> bool) -> Purpose {
+        use Extension::*;
+        match self {
+            Self::Public(_) => Purpose::Public,
+            Self::Unnamed(_) => Purpose::Unnamed {
+                is_open: has_open_name(),
+            },
+            Self::Named(Named::Stream(..) | Named::NoStream) => Purpose::Stream,
+            Self::Named(Named::Messages) => Purpose::Messages,
+            Self::Named(Named::Image) => Purpose::Image,
+            Self::Named(Named::Extension(route)) => match route {
+                Lineage | Archives | Facts | Page | Digest(_) | Tunnel { opens: false } => {
+                    Purpose::Read
+                }
+                CatchUp(_) | Leadership | LeaseTimes | LeaseLink | Tunnel { opens: true } => {
+                    Purpose::Change
+                }
+            },
+        }
     }
 }

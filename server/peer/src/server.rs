@@ -1,12 +1,13 @@
 //! The peer port: what other members ask of this one.
 
-use super::access::{is_still_admitted, stream_of};
-use super::handshake::{self, Identity, Refusal, UNPROCESSED, refusal};
+use super::access::is_still_admitted;
+use super::handshake::{self, BAD_PATH, Identity, Refusal, refusal};
 use super::peers::Peers;
+use super::refusals::UNPROCESSED;
 use super::remote::Remote;
 use super::responses::{Answer, PeerBody, empty, json, members, text};
 use super::routes::{Extension, Named, Public, Route, Unnamed};
-use super::stream::{Encoder, Outgoing};
+use super::stream::{Encoder, Kind, Outgoing};
 use super::tunnels::Tunnels;
 use super::{
     answers, archives, batch, comparison, credential, diagnosis, events, leadership, lease_batches,
@@ -21,6 +22,8 @@ use http_body_util::{BodyExt, BodyStream, Limited, StreamBody};
 use prost::Message as _;
 use rusd_api::Api;
 use rusd_messages::consistency::{Collect, Subject};
+use rusd_messages::judge::Reason;
+use rusd_messages::participation::Verdict;
 use rusd_messages::{Delivery, MemberId, Seldom};
 use rusd_proto::raftpb::{Message, MessageType};
 use std::error::Error;
@@ -90,9 +93,7 @@ impl PeerServer {
         let answer = self.route(request, &headers, arrival).await;
         let mut response = answer.unwrap_or_else(|refusal| self.refused(&headers, refusal));
         response.headers_mut().extend(self.identity.of_response());
-        self.peers
-            .vetting()
-            .describe(self.peers.shared(), None, response.headers_mut());
+        self.peers.vetting().describe(None, response.headers_mut());
         response
     }
 
@@ -116,7 +117,7 @@ impl PeerServer {
             events::rejected(&self.identity, request, refusal, times);
         }
         let mut response = text(refusal.status, format!("{reason}\n"));
-        if refusal == handshake::REMOVED && self.is_from_forced_out(request) {
+        if refusal.has_forced_out {
             handshake::mark_forced_out(response.headers_mut());
         }
         response
@@ -135,28 +136,32 @@ impl PeerServer {
         if request.method() != wanted {
             return Ok(wrong_method(&wanted));
         }
-        let is_member = arrival.is_member;
-        let note = |from: Option<MemberId>| from.inspect(|_| is_member());
-        let (from, answer) = match route {
-            None => return Ok(not_found()),
-            Some(Route::Public(route)) => {
-                (note(self.evident_sender(headers)), self.public(route).await)
-            }
-            Some(Route::Unnamed(route)) => {
-                let from = note(self.unnamed_sender(headers).await?);
-                (from, self.unnamed(route, from, request).await?)
-            }
-            Some(Route::Named(route)) => {
-                let sender = self.named_sender(route, headers).await?;
-                let from = note(Some(sender.id));
-                let answer = match route {
-                    Named::Stream(path) => self.stream(path, &sender, headers).await,
-                    Named::Messages => self.message(&sender, request).await,
-                    Named::Image => self.image(sender.id, request).await,
-                    Named::Extension(it) => self.extension(it, &sender, request, arrival).await,
-                };
-                (from, answer?)
-            }
+        let Some(route) = route else {
+            return Ok(not_found());
+        };
+        let purpose = route.purpose(|| !self.peers.open_names().is_empty());
+        let from = match route {
+            Route::Named(Named::Stream(_, from)) => handshake::parse_id(from),
+            Route::Named(Named::NoStream) => None,
+            _ => handshake::sender(headers),
+        };
+        let sender = self.caller(purpose, from, headers, arrival.is_member).await;
+        let sender = sender.map_err(|refusal| match route {
+            Route::Named(Named::NoStream) if refusal == Reason::Nameless.into() => BAD_PATH,
+            _ => refusal,
+        })?;
+        let from = sender.as_ref().map(|it| it.id);
+        let answer = match (route, &sender) {
+            (Route::Public(route), _) => self.public(route).await,
+            (Route::Unnamed(route), _) => self.unnamed(route, from, request).await?,
+            (Route::Named(route), Some(sender)) => match route {
+                Named::Stream(kind, _) => self.stream(kind, sender, headers).await?,
+                Named::NoStream => return Err(BAD_PATH),
+                Named::Messages => self.message(sender.id, request).await?,
+                Named::Image => self.image(sender.id, request).await?,
+                Named::Extension(it) => self.extension(it, sender, request, arrival).await?,
+            },
+            (Route::Named(_), None) => return Err(Reason::Stranger.into()),
         };
         from.into_iter().for_each(|it| self.peers.called_by(it));
         Ok(answer)
@@ -202,13 +207,6 @@ impl PeerServer {
         arrival: Arrival<'_>,
     ) -> Answer {
         use Extension::{CatchUp, Leadership, LeaseLink, LeaseTimes};
-        if !self.identity.is_addressee(request.headers()) {
-            return Err(handshake::NOT_ME);
-        }
-        // A copy of the sender may read, but must change nothing.
-        if matches!(route, CatchUp(_) | Leadership | LeaseTimes | LeaseLink) {
-            sender.admit(request.headers()).await?;
-        }
         let (from, peers) = (sender.id, &self.peers);
         match route {
             Extension::Lineage => Ok(snapshot::lineage_response(
@@ -230,7 +228,7 @@ impl PeerServer {
                 is_still_admitted(sender, request.headers()),
                 request.into_body(),
             )),
-            Extension::Tunnel => match arrival.tunnels {
+            Extension::Tunnel { .. } => match arrival.tunnels {
                 Some(tunnels) => tunnels.answer(sender, request, arrival.is_secure).await,
                 None => Ok(not_found()),
             },
@@ -238,19 +236,16 @@ impl PeerServer {
     }
 
     /// A stream that the other member reads for as long as it likes.
-    async fn stream(&self, path: &str, sender: &Arc<Remote>, headers: &HeaderMap) -> Answer {
-        let (kind, from) = stream_of(path)?;
-        // A caller that means this member's successor can still prove that this member's data is stale.
-        let admitted = sender.admit(headers).await;
-        if !self.identity.is_addressee(headers) {
-            return Err(handshake::NOT_ME);
-        }
-        admitted?;
+    async fn stream(&self, kind: Kind, sender: &Arc<Remote>, headers: &HeaderMap) -> Answer {
+        let from = sender.id;
         // A process that was paused finds dials that have timed out. Each would replace the live stream, and lose the
         // messages that it takes. Before the next poll, hyper finds such a connection closed, and drops this request.
         tokio::task::yield_now().await;
         // It takes the place of the one before.
-        let reader = self.peers.attach(from, kind).ok_or(handshake::STRANGER)?;
+        let reader = self.peers.attach(from, kind).ok_or(Reason::Stranger)?;
+        if kind == Kind::Messages {
+            sender.report(Verdict::Linked);
+        }
         events::writer_established(&self.identity, from, kind);
         let mut agreed = HeaderMap::new();
         let compressor =
@@ -276,12 +271,8 @@ impl PeerServer {
     }
 
     /// One message for Raft, or a batch of them.
-    async fn message(&self, sender: &Remote, request: Request<impl RequestBody>) -> Answer {
-        let ((head, body), from) = (request.into_parts(), sender.id);
-        if sender.is_heard_on_streams() {
-            return Err(HEARD);
-        }
-        sender.admit(&head.headers).await?;
+    async fn message(&self, from: MemberId, request: Request<impl RequestBody>) -> Answer {
+        let (head, body) = request.into_parts();
         // All that it may come to, before any of it is taken in. A sender that is turned away tries again.
         let bytes = body.size_hint().upper();
         let bytes = bytes.map_or(MESSAGE_BYTES_MAX, |bytes| {
@@ -361,11 +352,6 @@ pub(super) async fn collect(body: impl RequestBody, bytes_max: usize) -> Result<
     Ok(body.to_bytes())
 }
 
-/// Anybody can use the name of a member without a key. Of one whose streams this member has dialled, only these count.
-const HEARD: Refusal = refusal(
-    StatusCode::INTERNAL_SERVER_ERROR,
-    "the member is heard on its streams",
-);
 const UNREADABLE: Refusal = refusal(StatusCode::BAD_REQUEST, "error reading raft message");
 const NO_MESSAGE: Refusal = refusal(StatusCode::BAD_REQUEST, "error unmarshalling raft message");
 

@@ -1,15 +1,9 @@
 //! What the connections to all peers share.
 
-use super::dial;
-use super::handshake::{self, Identity};
-use super::position::Position;
+use super::handshake::Identity;
 use arc_swap::ArcSwap;
-use bytes::Bytes;
-use futures_util::stream::{FuturesUnordered, Stream, StreamExt};
-use http::{HeaderMap, Method};
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::{Clock, MemberId, MemoryBudget, Published};
-use rusd_settings::EtcdUrl;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,69 +29,13 @@ pub struct Shared {
     pub answer_timeout: Duration,
 }
 
-/// The most URLs of one peer that are probed.
-const PROBED_URLS_MAX: usize = 16;
-
 impl Shared {
-    /// Probes all URLs at once, and yields the headers of each response as it arrives.
-    pub(super) fn probe_all<'a>(
-        &'a self,
-        urls: &'a [EtcdUrl],
-        headers: &'a HeaderMap,
-    ) -> impl Stream<Item = HeaderMap> + Unpin + 'a {
-        let probes = urls
-            .iter()
-            .take(PROBED_URLS_MAX)
-            .map(move |url| self.probe(url, headers.clone()));
-        FuturesUnordered::from_iter(probes).filter_map(std::future::ready)
-    }
-
-    async fn probe(&self, url: &EtcdUrl, headers: HeaderMap) -> Option<HeaderMap> {
-        let request = dial::compose(headers, url, Method::GET, dial::PROBE_PATH, Bytes::new());
-        let response = dial::request(
-            &self.identity.connector,
-            url,
-            request.ok()?,
-            self.dial_timeout,
-        );
-        Some(response.await.ok()?.into_parts().0.headers)
-    }
-
-    /// Whether a process may have this member's history. An unknown one may be any.
-    pub(super) fn may_share_history(&self, theirs: &Position) -> bool {
-        let histories = theirs.history.zip(self.connections.history());
-        histories.is_none_or(|(theirs, own)| theirs == own)
-    }
-
-    /// The headers of a request to a peer. They have the peer URLs that the membership lists for this member, because
-    /// a member may restart without `--initial-advertise-peer-urls`.
-    pub(super) fn request_headers(&self, to: MemberId) -> HeaderMap {
-        let mut headers = self.identity.of_request(to);
-        let published = self.published.load();
-        let mut members = published.members.iter();
-        let own = members.find(|member| member.id == self.identity.member.0);
-        let urls = own.and_then(|own| own.peer_ur_ls.join(",").parse().ok());
-        if let Some(urls) = urls {
-            headers.insert(handshake::PEER_URLS, urls);
-        }
-        headers.extend(
-            self.connections
-                .history()
-                .map(|it| (handshake::HISTORY, it.into())),
-        );
-        headers
-    }
-
-    /// Refuses a sender of another history, if both are known.
-    pub(super) fn check_history(&self, headers: &HeaderMap) -> Result<(), handshake::Refusal> {
-        match self
-            .connections
-            .history()
-            .zip(headers.get(handshake::HISTORY))
-        {
-            Some((own, theirs)) if *theirs != own.to_string() => Err(handshake::OTHER_HISTORY),
-            _ => Ok(()),
-        }
+    /// This member's peer URLs, joined by commas. Those of the membership come first, because a member may restart
+    /// without `--initial-advertise-peer-urls`.
+    pub(super) fn own_urls(&self) -> String {
+        let (own, published) = (&self.identity, self.published.load());
+        let listed = published.members.iter().find(|it| it.id == own.member.0);
+        listed.map_or_else(|| own.peer_urls.clone(), |it| it.peer_ur_ls.join(","))
     }
 
     /// Whether what a member says comes on streams that this one has dialled.

@@ -181,7 +181,7 @@ mod tests {
             compresses_log: false,
             url: "http://m:2380".parse().unwrap(),
             is_rusd: modes.is_some(),
-            is_old_rusd: false,
+            program: Default::default(),
             modes,
             versions: Versions {
                 etcdserver: server.to_owned(),

@@ -54,7 +54,7 @@ async fn has_removed_us(
         .removal_in(response.status(), response.headers())
         .is_some();
     let is_running = handshake::cluster(response.headers()) == Some(identity.cluster)
-        && [StatusCode::OK, handshake::FORCED.status].contains(&response.status());
+        && [StatusCode::OK, StatusCode::PRECONDITION_FAILED].contains(&response.status());
     if is_running && logged.due("running", 1).is_some() {
         warn!(
             "remote-peer-id" = %peer,

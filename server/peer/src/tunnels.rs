@@ -17,6 +17,7 @@ use hyper_util::rt::TokioIo;
 use rusd_api::dial::{Dial, Dialed, Purpose};
 use rusd_api::relaying::core::{Carriage, rank_peers};
 use rusd_messages::MemberId;
+use rusd_messages::judge::Reason;
 use rusd_net::tls::Stream;
 use rusd_net::{Certificate, Peer, PeerAddress};
 use rusd_settings::Security;
@@ -28,7 +29,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub(super) const PREFIX: &str = "/rusd/relay/";
 /// Both are followed by the nonce.
-const OPEN_PATH: &str = "/rusd/relay/open/";
+pub(super) const OPEN_PATH: &str = "/rusd/relay/open/";
 const CLAIM_PATH: &str = "/rusd/relay/claim/";
 /// In the response that opens a tunnel: the healthy member has dropped the name in the claim.
 const NAME_DROPPED: &str = "x-rusd-name-dropped";
@@ -118,13 +119,10 @@ impl Tunnels {
         is_secure: bool,
     ) -> Answer {
         let upgrade = hyper::upgrade::on(&mut request);
-        let (path, headers) = (request.uri().path(), request.headers());
+        let path = request.uri().path();
         let nonce = |prefix| path.strip_prefix(prefix)?.parse::<u128>().ok();
         match (nonce(OPEN_PATH), nonce(CLAIM_PATH)) {
-            (Some(nonce), _) => {
-                self.accept(sender, nonce, headers, is_secure, upgrade)
-                    .await
-            }
+            (Some(nonce), _) => self.accept(sender, nonce, is_secure, upgrade).await,
             (_, Some(nonce)) => {
                 let claim = self.claims().remove(&nonce);
                 claim
@@ -140,11 +138,9 @@ impl Tunnels {
         &self,
         remote: &Remote,
         nonce: u128,
-        headers: &HeaderMap,
         is_secure: bool,
         upgrade: OnUpgrade,
     ) -> Answer {
-        remote.admit(headers).await?;
         let api = &self.server.api;
         if api
             .context()
@@ -152,7 +148,7 @@ impl Tunnels {
             .iter()
             .all(|it| it.id != remote.id.0)
         {
-            return Err(handshake::STRANGER);
+            return Err(Reason::Stranger.into());
         }
         let path = format!("{CLAIM_PATH}{nonce}");
         let Ok((StatusCode::OK, claim)) = remote.ask(Method::GET, &path, Bytes::new()).await else {

@@ -1,22 +1,23 @@
-//! Reports each process of another member to Raft, and enforces its judgement. `rusd_raft::vetting` decides.
+//! This member's side of each contact with a peer: its own state for the judge, and its reports to Raft.
 
-mod call_back;
-mod refusals;
-
-use super::handshake::{self, Refusal};
-use super::position::{self, Position};
+use super::handshake::{self, Refusal, refusal};
+use super::hello::{self, Position};
+use super::refusals;
 use super::shared::Shared;
 use super::stream::Kind;
 use http::{HeaderMap, StatusCode};
-use refusals::{BUSY, judgement_in, response_to};
 use rusd_doctor::facts::PeerFault;
 use rusd_messages::cells::outbox::PeerQueue;
+use rusd_messages::judge::{Dialed, Hello, Own, Reason};
 use rusd_messages::lineage::Lineage;
+use rusd_messages::participation::FormerPeer;
+use rusd_messages::peer_keys::PublicKey;
 use rusd_messages::raft::{PeerEvent, Step};
-use rusd_messages::vetting::{Contact, Judgement, PeerInput, Sighting};
+use rusd_messages::vetting::{Contact, Found, Judgement, PeerInput, Sighting};
 use rusd_messages::{MemberId, MemberStatus, Port, Published, Refused, Reply};
 use rusd_proto::Incarnation;
 use rusd_settings::EtcdUrl;
+use rusd_state::policy::PolicyView;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,15 +26,33 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 const REPORTED_MS: u64 = 10_000;
 /// The default of `--initial-advertise-peer-urls`.
 const DEFAULT_URL: &str = "http://localhost:2380";
+const BUSY: Refusal = refusal(
+    StatusCode::SERVICE_UNAVAILABLE,
+    "this member is busy or stopping",
+);
 
-/// See the module.
+/// What the judge needs to know of this member, beside its published state.
+#[derive(Debug)]
+pub struct Background {
+    /// `--initial-cluster-token`.
+    pub token: String,
+    /// This member's start before the present one. None if this start has forced a new cluster.
+    pub previous: Option<Incarnation>,
+    /// The members that this one has forced out.
+    pub former: Arc<[FormerPeer]>,
+    /// The quotas and rate limits in effect.
+    pub policies: PolicyView,
+}
+
+/// Describes this member to the judge and to its peers, and carries their messages to Raft.
 #[derive(Debug)]
 pub struct Vetting {
+    pub(super) shared: Shared,
     pub(super) status: MemberStatus,
     pub(super) inputs: Port<PeerInput>,
+    background: Background,
+    /// The digest of the token.
     token: u64,
-    /// This member's start before the present one. None if this start has forced a new cluster.
-    previous: Option<Incarnation>,
     serves: AtomicBool,
     has_met_etcd: AtomicBool,
 }
@@ -41,46 +60,92 @@ pub struct Vetting {
 /// The same for one peer.
 #[derive(Debug)]
 pub(super) struct Vetted {
-    own: Arc<Vetting>,
+    pub(super) own: Arc<Vetting>,
     id: MemberId,
-    shared: Shared,
     queue: Arc<PeerQueue>,
     /// Why and when a caller was last refused.
     refused: Mutex<Option<(Judgement, u64)>>,
-    /// Held during a call back, so that a peer has one at a time.
-    last_call_back: tokio::sync::Mutex<Option<call_back::CallBack>>,
-}
-
-fn host(headers: &HeaderMap) -> Option<&str> {
-    headers.get(http::header::HOST)?.to_str().ok()
-}
-
-/// Whether a request was sent to a URL that this process advertises. A copy inherits the recorded URLs, so those count
-/// only for a process that runs without `--initial-advertise-peer-urls`.
-fn is_sent_to_own_url(shared: &Shared, headers: &HeaderMap) -> bool {
-    let urls = match shared.identity.peer_urls.as_str() {
-        DEFAULT_URL => handshake::peer_urls(&shared.request_headers(shared.identity.member)),
-        advertised => advertised.split(',').map(str::to_owned).collect(),
-    };
-    let mut urls = urls.iter().filter_map(|it| it.parse::<EtcdUrl>().ok());
-    urls.any(|it| host(headers) == Some(it.authority().as_str()))
 }
 
 impl Vetting {
     /// Reports to Raft through `inputs`.
     pub fn new(
+        shared: Shared,
         status: MemberStatus,
         inputs: Port<PeerInput>,
-        token: &str,
-        previous: Option<Incarnation>,
+        background: Background,
     ) -> Self {
         Self {
+            shared,
             status,
             inputs,
-            token: position::token_digest(token),
-            previous,
+            token: hello::token_digest(&background.token),
+            background,
             serves: AtomicBool::new(false),
             has_met_etcd: AtomicBool::new(false),
+        }
+    }
+
+    /// This member, as it is now.
+    pub(super) fn own(&self) -> Own {
+        Own {
+            cluster: self.shared.identity.cluster,
+            member: self.shared.identity.member,
+            history: self.shared.connections.history(),
+            former: self.background.former.clone(),
+            previous: self.background.previous,
+            applied: self.status.raft.applied(),
+            state: self.shared.published.load_full(),
+            refuses_etcd: self.refuses_etcd(),
+        }
+    }
+
+    /// etcd would store other policies. But until this member has applied its own start, its policies may have been
+    /// deleted, and the etcd peer may be the leader that has the deletion.
+    fn refuses_etcd(&self) -> Option<Reason> {
+        let (own, state) = (&self.shared.identity, &self.shared.published);
+        let has_joined = || state.load().incarnations.get(&own.member) == Some(&own.incarnation);
+        match own.takes_etcd {
+            false => Some(Reason::NoMixing),
+            true => (!self.background.policies.load().is_empty() && has_joined())
+                .then_some(Reason::HasPolicies),
+        }
+    }
+
+    /// The sender of a response.
+    pub(super) fn hello(&self, headers: &HeaderMap) -> Hello {
+        hello::read(&self.shared.identity, self.token, headers)
+    }
+
+    /// The sender of a request, which uses the name `member` and has signed with `key`.
+    pub(super) fn caller(
+        &self,
+        member: Option<MemberId>,
+        key: Option<PublicKey>,
+        headers: &HeaderMap,
+    ) -> Hello {
+        let host = headers.get(http::header::HOST);
+        let dialed = self.dialed(host.and_then(|it| it.to_str().ok()).unwrap_or_default());
+        Hello {
+            member,
+            key,
+            dialed,
+            ..self.hello(headers)
+        }
+    }
+
+    /// A copy inherits the recorded URLs. So those count only for a process without `--initial-advertise-peer-urls`.
+    fn dialed(&self, host: &str) -> Dialed {
+        let urls = match self.shared.identity.peer_urls.as_str() {
+            DEFAULT_URL => self.shared.own_urls(),
+            advertised => advertised.to_owned(),
+        };
+        let mut urls = urls.split(',').filter_map(|it| it.parse::<EtcdUrl>().ok());
+        let is_name = |name: &str| name.trim_matches(['[', ']']).parse::<IpAddr>().is_err();
+        match host.rsplit_once(':') {
+            _ if urls.any(|it| it.authority().as_str() == host) => Dialed::OwnUrl,
+            Some((name, _)) if is_name(name) => Dialed::OtherName,
+            _ => Dialed::OtherAddress,
         }
     }
 
@@ -97,37 +162,25 @@ impl Vetting {
         }
     }
 
-    pub(super) fn add(
-        self: &Arc<Self>,
-        id: MemberId,
-        shared: Shared,
-        queue: Arc<PeerQueue>,
-    ) -> Arc<Vetted> {
+    pub(super) fn add(self: &Arc<Self>, id: MemberId, queue: Arc<PeerQueue>) -> Arc<Vetted> {
         Arc::new(Vetted {
             own: self.clone(),
             id,
-            shared,
             queue,
             refused: Mutex::default(),
-            last_call_back: Default::default(),
         })
     }
 
     /// Describes this process. `knows` is the newest committed start of a request's addressee.
-    pub(super) fn describe(
-        &self,
-        shared: &Shared,
-        knows: Option<Incarnation>,
-        headers: &mut HeaderMap,
-    ) {
+    pub(super) fn describe(&self, knows: Option<Incarnation>, headers: &mut HeaderMap) {
         let joined = self
             .status
             .joined
             .get()
             .filter(|_| !self.has_met_etcd.load(Ordering::SeqCst));
         let position = Position {
-            member: shared.identity.member.0,
-            history: shared.connections.history(),
+            member: self.shared.identity.member.0,
+            history: self.shared.connections.history(),
             token: self.token,
             applied: self.status.raft.applied().0,
             joined: joined.map(|it| it.0),
@@ -135,30 +188,8 @@ impl Vetting {
         };
         position.write(headers);
         if let Some(claims) = self.status.raft.vetted.read(|it| it.claims) {
-            position::write_claims(&claims, headers);
+            hello::write_claims(&claims, headers);
         }
-    }
-
-    /// Whether a stale DNS record has led the sender here. A forced copy of its cluster must not report its removal.
-    pub(super) fn is_misdirected(&self, shared: &Shared, headers: &HeaderMap) -> bool {
-        let name = host(headers).and_then(|it| it.rsplit_once(':'));
-        let is_name =
-            name.is_some_and(|it| it.0.trim_matches(['[', ']']).parse::<IpAddr>().is_err());
-        let means_another =
-            |it: Position| it.token != self.token || !shared.identity.is_addressee(headers);
-        is_name
-            && Position::of(headers).is_some_and(means_another)
-            && !is_sent_to_own_url(shared, headers)
-    }
-
-    /// Whether the sender joined after this member's forced recovery. Only stale data then fails to list it.
-    pub(super) fn is_from_after_force(&self, shared: &Shared, headers: &HeaderMap) -> bool {
-        Position::of(headers)
-            .zip(self.previous)
-            .is_some_and(|(theirs, previous)| {
-                theirs.knows(previous)
-                    || theirs.history.is_some() && theirs.history == shared.connections.history()
-            })
     }
 
     /// Gives Raft a message from a process.
@@ -193,15 +224,14 @@ async fn ask<T: Send + 'static>(
 impl Vetted {
     /// The headers of a request to the peer.
     pub(super) fn request_headers(&self) -> HeaderMap {
-        let mut headers = self.shared.request_headers(self.id);
-        let knows = self
-            .shared
-            .published
-            .load()
-            .incarnations
-            .get(&self.id)
-            .copied();
-        self.own.describe(&self.shared, knows, &mut headers);
+        let shared = &self.own.shared;
+        let mut headers = shared.identity.of_request(self.id);
+        let urls = shared.own_urls().parse().ok();
+        headers.extend(urls.map(|it| (handshake::PEER_URLS, it)));
+        let history = shared.connections.history();
+        headers.extend(history.map(|it| (handshake::HISTORY, it.into())));
+        let knows = shared.published.load().incarnations.get(&self.id).copied();
+        self.own.describe(knows, &mut headers);
         headers
     }
 
@@ -214,24 +244,12 @@ impl Vetted {
         let _stopped = self.own.inputs.deliver(PeerInput::Event(self.id, event));
     }
 
-    /// Whether a response is from a process of this peer. One without a position is taken for that.
-    fn is_responder(&self, headers: &HeaderMap) -> bool {
-        let is_peer = |it: Position| it.member == self.id.0 && self.shared.may_share_history(&it);
-        handshake::cluster(headers) == Some(self.shared.identity.cluster)
-            && Position::of(headers).is_none_or(is_peer)
-    }
-
-    async fn report(&self, contact: Contact, headers: &HeaderMap) -> Result<Judgement, Refusal> {
-        let inputs = &self.own.inputs;
-        let seen = Box::new(Sighting::new(
-            self.id,
-            position::process(headers, self.own.token),
-            contact,
-            self.own.status.raft.applied(),
-            self.shared.published.load_full(),
-            self.own.serves.load(Ordering::SeqCst),
-        ));
-        let judgement = ask(inputs, |reply| PeerInput::Sighting(seen, reply)).await?;
+    async fn report(&self, contact: Contact, peer: &Hello) -> Result<Judgement, Refusal> {
+        let Own { applied, state, .. } = self.own.own();
+        let serves = self.own.serves.load(Ordering::SeqCst);
+        let seen = Sighting::new(self.id, peer.process, contact, applied, state, serves);
+        let sighting = |reply| PeerInput::Sighting(Box::new(seen), reply);
+        let judgement = ask(&self.own.inputs, sighting).await?;
         if self.is_forked() {
             // Ends the streams to the peer. It learns the reason when it dials again.
             drop(Kind::ALL.map(|kind| self.queue.attach(kind.link())));
@@ -239,51 +257,37 @@ impl Vetted {
         Ok(judgement)
     }
 
-    /// Reports the response to a dial. Fails if its stream must not be read.
-    pub(super) async fn answered(
-        &self,
-        headers: &HeaderMap,
-        status: StatusCode,
-        body: &str,
-    ) -> Result<(), Refusal> {
-        if !self.is_responder(headers) {
+    /// Reports a response, if it is from a process of this peer. Fails if a stream from that process must not be read.
+    pub(super) async fn responded(&self, contact: Contact, peer: &Hello) -> Result<(), Refusal> {
+        if !self.own.own().is_from(self.id, peer) {
             return Ok(());
         }
-        response_to(
-            self.report(Contact::Answered(judgement_in(status, body)), headers)
-                .await?,
-        )
-    }
-
-    /// Reports the response to a probe, because a process may join after its streams are established.
-    pub(super) async fn probed(&self, headers: &HeaderMap) {
-        if self.is_responder(headers) {
-            let _next_probe_repeats_it = self.report(Contact::Probed, headers).await;
+        match self.report(contact, peer).await? {
+            Judgement::Accepted => Ok(()),
+            judgement => Err(Reason::Process(judgement).into()),
         }
     }
 
-    /// Reports a caller. Fails unless it speaks for the peer. `urls` are the peer's recorded URLs.
-    pub(super) async fn admit(
+    /// Reports a caller whose key counts.
+    pub(super) async fn called(
         &self,
-        urls: Vec<EtcdUrl>,
-        headers: &HeaderMap,
-    ) -> Result<(), Refusal> {
-        let at_own_url = is_sent_to_own_url(&self.shared, headers);
-        let report = |found| self.report(Contact::Called { at_own_url, found }, headers);
-        let judgement = match report(None).await? {
-            Judgement::CallBack => report(Some(self.call_back(urls, headers).await)).await?,
-            judgement => judgement,
-        };
+        caller: &Hello,
+        found: Option<Found>,
+    ) -> Result<Judgement, Refusal> {
+        let (shared, at_own_url) = (&self.own.shared, caller.dialed == Dialed::OwnUrl);
+        let contact = Contact::Called { at_own_url, found };
+        let judgement = self.report(contact, caller).await?;
         match judgement {
+            Judgement::CallBack => {}
             Judgement::Accepted => {
                 // A copy is refused only while another process answers at the URL.
-                let is_at_url = self.shared.connections.get(self.id).is_some();
+                let is_at_url = shared.connections.get(self.id).is_some();
                 self.refused()
                     .take_if(|it| it.0 != Judgement::Copy || !is_at_url);
             }
-            _ => *self.refused() = Some((judgement, self.shared.clock.now_ms())),
+            _ => *self.refused() = Some((judgement, shared.clock.now_ms())),
         }
-        response_to(judgement)
+        Ok(judgement)
     }
 
     fn refused(&self) -> MutexGuard<'_, Option<(Judgement, u64)>> {
@@ -292,8 +296,9 @@ impl Vetted {
 
     /// What an operator should know. `failure` is the error of the last dial, while no stream is open.
     pub(super) fn fault(&self, failure: Option<String>) -> Option<PeerFault> {
-        let is_absent = !self.queue.is_dialled() && self.shared.connections.get(self.id).is_none();
-        let is_recent = |at_ms| self.shared.clock.now_ms() < at_ms + REPORTED_MS;
+        let shared = &self.own.shared;
+        let is_absent = !self.queue.is_dialled() && shared.connections.get(self.id).is_none();
+        let is_recent = |at_ms| shared.clock.now_ms() < at_ms + REPORTED_MS;
         match *self.refused() {
             _ if self.is_forked() => Some(PeerFault::Forked),
             Some((Judgement::Forked, _)) if is_absent => Some(PeerFault::Forked),
@@ -301,9 +306,8 @@ impl Vetted {
                 it @ (Judgement::Unconfirmed | Judgement::Superseded | Judgement::OtherToken),
                 at_ms,
             )) if is_absent && is_recent(at_ms) => {
-                let reasons = failure
-                    .into_iter()
-                    .chain(response_to(it).err().map(|it| it.body.to_owned()));
+                let refusal = refusals::text(Reason::Process(it)).to_owned();
+                let reasons = failure.into_iter().chain([refusal]);
                 Some(PeerFault::Failed(reasons.collect::<Vec<_>>().join("; ")))
             }
             Some((Judgement::Copy, at_ms)) if failure.is_none() && is_recent(at_ms) => {
@@ -321,18 +325,10 @@ impl Vetted {
             .read(|it| it.forked.contains_key(&self.id))
     }
 
-    /// Fails if an open stream from this process must end.
-    pub(super) fn check(&self, process: Incarnation) -> Result<(), Refusal> {
-        response_to(
-            self.own
-                .status
-                .raft
-                .vetted
-                .read(|it| match it.exclusive.get(&self.id) {
-                    _ if it.forked.get(&self.id) == Some(&process) => Judgement::Forked,
-                    Some(only) if *only != process => Judgement::Superseded,
-                    _ => Judgement::Accepted,
-                }),
-        )
+    /// Why an open stream from this process must end.
+    pub(super) fn excludes(&self, process: Incarnation, is_rusd: bool) -> Option<Reason> {
+        let vetted = &self.own.status.raft.vetted;
+        let program = (!is_rusd).then(|| self.own.refuses_etcd()).flatten();
+        program.or_else(|| vetted.read(|it| it.excludes(self.id, process).map(Reason::Process)))
     }
 }

@@ -16,7 +16,7 @@ pub struct Published {
     pub removed: BTreeSet<MemberId>,
     /// The newest start of each member, as far as they have made it known.
     pub incarnations: BTreeMap<MemberId, Incarnation>,
-    /// The key that each member has published with that start. etcd and release 1.3.0 have none.
+    /// The key that each member has published with that start. etcd has none.
     pub pins: BTreeMap<MemberId, Pin>,
     /// Raised alarms, at most one of each kind for a member.
     pub alarms: Vec<pb::AlarmMember>,

@@ -1,7 +1,7 @@
 //! What Raft has decided about the processes of the members. Writer: Raft. Readers: the transport, the members actor.
 
 use crate::MemberId;
-use crate::vetting::Claims;
+use crate::vetting::{Claims, Judgement};
 use rusd_proto::Incarnation;
 use std::collections::BTreeMap;
 use std::sync::{PoisonError, RwLock};
@@ -19,6 +19,17 @@ pub struct Decisions {
     pub forked: BTreeMap<MemberId, Incarnation>,
     /// For each member with an admission, the only process whose streams may stay open.
     pub exclusive: BTreeMap<MemberId, Incarnation>,
+}
+
+impl Decisions {
+    /// Why an open stream from a process must end.
+    pub fn excludes(&self, member: MemberId, process: Incarnation) -> Option<Judgement> {
+        match self.exclusive.get(&member) {
+            _ if self.forked.get(&member) == Some(&process) => Some(Judgement::Forked),
+            Some(only) if *only != process => Some(Judgement::Superseded),
+            _ => None,
+        }
+    }
 }
 
 /// See the module.

@@ -1,4 +1,4 @@
-//! The key with which the member signs its requests to peers. Release 1.3.0 ignores it.
+//! The key with which the member signs its requests to peers.
 
 use super::state::PRIVATE_KEY_KEY;
 use super::{Append, Log, LogError, REGION};

@@ -1,8 +1,8 @@
 //! The follower's end of a lease link.
 
 use super::wire::{self, Outcome, Query};
-use super::{BATCH_MAX, PATH, TAKES_TERMS};
-use crate::{Peers, dial, handshake};
+use super::{BATCH_MAX, PATH};
+use crate::{Peers, dial};
 use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt};
 use http::{Method, StatusCode};
@@ -62,14 +62,10 @@ impl Link {
             let (sender, queue) = mpsc::channel(queue_max);
             (self.queue, self.opened) = (sender, Instant::now());
             let (chunks, body) = mpsc::channel(queue_max);
-            let takes_terms = Arc::new(AtomicBool::new(false));
-            let response = connect(peers.clone(), self.leader, body, takes_terms.clone());
+            let response = connect(peers.clone(), self.leader, body);
             let outcomes = stream::once(response).flat_map(stream::iter).flatten();
             let raft = peers.vetting().status.raft.clone();
-            let term = move || match takes_terms.load(Ordering::Relaxed) {
-                true => raft.term(),
-                false => Term(0),
-            };
+            let term = move || raft.term();
             rusd_messages::spawn(exchange(
                 queue,
                 chunks,
@@ -90,7 +86,6 @@ async fn connect(
     peers: Arc<Peers>,
     leader: MemberId,
     mut chunks: mpsc::Receiver<Bytes>,
-    takes_terms: Arc<AtomicBool>,
 ) -> Option<impl Stream<Item = (u64, Outcome)>> {
     let (shared, remote) = (peers.shared(), peers.remote(leader)?);
     let (url, timeout) = (remote.url()?, shared.dial_timeout);
@@ -108,8 +103,6 @@ async fn connect(
         .ok()?;
     let response = connection.send_request(request.map(|_| StreamBody::new(frames)));
     let response = tokio::time::timeout(timeout, response).await.ok()?.ok()?;
-    let is_capable = handshake::has_capability(response.headers(), TAKES_TERMS);
-    takes_terms.store(is_capable, Ordering::Relaxed);
     let is_accepted = response.status() == StatusCode::OK;
     is_accepted.then(|| {
         wire::read(
@@ -122,8 +115,8 @@ async fn connect(
 
 /// Runs one connection. When it ends, the callers without a result ask again.
 ///
-/// `term` is this member's present term, or 0 unless the leader is known to take one. A leader may answer a query with
-/// a term without a round. That result counts only if this member is still in the term, and so has elected no other.
+/// `term` is this member's present term. A leader may answer a query with a term without a round. That result
+/// counts only if this member is still in the term, and so has elected no other.
 async fn exchange(
     mut queue: mpsc::Receiver<Asked>,
     chunks: mpsc::Sender<Bytes>,

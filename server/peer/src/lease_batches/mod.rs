@@ -25,8 +25,6 @@ use std::time::Duration;
 use wire::{Outcome, Query};
 
 pub(super) const PATH: &str = "/rusd/leases";
-/// The capability of a leader that takes a term in a query.
-const TAKES_TERMS: &str = "lease-terms";
 /// The records of one chunk.
 const BATCH_MAX: usize = 256;
 /// The leader closes a link without queries or pings.

@@ -53,11 +53,9 @@ impl Remote {
                 .await
                 .map_err(|_| StreamEnd::Silent)?
                 .ok_or(StreamEnd::Ended)??;
-            let admitted = self
-                .policies
-                .admits(is_rusd)
-                .and(self.vetted.check(process));
-            admitted.map_err(|refusal| StreamEnd::Excluded(refusal.body))?;
+            if let Some(reason) = self.vetted.excludes(process, is_rusd) {
+                return Err(StreamEnd::Excluded(reason.into()));
+            }
             incoming.push(frame.data_ref().map_or(&[], |data| data));
             loop {
                 match incoming.advance()? {

@@ -30,7 +30,7 @@ enum Guard {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Process {
-    /// None for etcd or release 1.3.0.
+    /// None for etcd.
     key: Option<PublicKey>,
     is_at_url: bool,
 }

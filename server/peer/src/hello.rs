@@ -1,12 +1,14 @@
-//! `x-rusd-position` and `x-rusd-claims`: where a process stands in its cluster's history.
+//! Reads the headers of a request or a response into a [`Hello`]. `x-rusd-position` and `x-rusd-claims` say where a
+//! process stands in its cluster's history.
 
-use super::handshake;
+use super::handshake::{self, Identity};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use prost::Message;
-use rusd_messages::Index;
-use rusd_messages::vetting::{Claims, Process};
+use rusd_messages::judge::Hello;
+use rusd_messages::vetting::Claims;
+use rusd_messages::{Index, MemberId};
 use rusd_proto::Incarnation;
 use serde::{Deserialize, Serialize};
 
@@ -32,7 +34,7 @@ pub(super) struct Position {
 }
 
 impl Position {
-    pub(super) fn of(headers: &HeaderMap) -> Option<Self> {
+    fn of(headers: &HeaderMap) -> Option<Self> {
         serde_json::from_slice(headers.get(HEADER)?.as_bytes()).ok()
     }
 
@@ -40,11 +42,6 @@ impl Position {
         let json = serde_json::to_vec(self).ok();
         let value = json.and_then(|it| HeaderValue::try_from(it).ok());
         headers.extend(value.map(|it| (HEADER, it)));
-    }
-
-    /// Whether `start` is the addressee's newest start in the sender's history.
-    pub(super) fn knows(&self, start: Incarnation) -> bool {
-        self.knows == Some((start.number, start.mark))
     }
 }
 
@@ -61,13 +58,25 @@ pub(super) fn token_digest(token: &str) -> u64 {
     rusd_proto::derived_ids::member_id(&[""], token, None).0
 }
 
-/// What the headers say of their sender. `token` is the digest of this member's token.
-pub(super) fn process(headers: &HeaderMap, token: u64) -> Process {
-    let mut process = Process {
-        incarnation: handshake::incarnation(headers),
-        ..Process::default()
+/// What the headers say of their sender, with the member and the key that a response shows. `token` is the digest of
+/// this member's token.
+pub(super) fn read(own: &Identity, token: u64, headers: &HeaderMap) -> Hello {
+    let shown = own.credential.shown(headers);
+    let mut hello = Hello {
+        program: handshake::program(headers, &handshake::version_text(headers)),
+        is_incompatible: !own.is_compatible(headers),
+        cluster: handshake::cluster(headers),
+        member: shown.map(|it| it.0),
+        key: shown.map(|it| it.1),
+        addressee: handshake::addressee(headers),
+        has_forced_out: handshake::has_forced_out(headers),
+        ..Hello::default()
     };
+    let process = &mut hello.process;
+    process.incarnation = handshake::incarnation(headers);
     if let Some(position) = Position::of(headers) {
+        (hello.member, hello.history) = (Some(MemberId(position.member)), position.history);
+        hello.has_same_token = position.token == token;
         (process.applied, process.joined) =
             (Some(Index(position.applied)), position.joined.map(Index));
         process.knows = position
@@ -77,5 +86,5 @@ pub(super) fn process(headers: &HeaderMap, token: u64) -> Process {
             position.token != token && position.token != token_digest(DEFAULT_TOKEN);
         process.claims = claims(headers);
     }
-    process
+    hello
 }
