@@ -178,7 +178,7 @@ impl Parts {
         let requests = request_parts((reported_version, is_version_given), limits, usage, &cluster, &gates);
         let peers = peer_parts(&name, &cluster, &tls, &gates);
         let (own_urls, archive) = (cluster.own_peer_urls(&name).clone(), backup.as_ref().map(|it| it.location.clone()));
-        let gate = start_gate::Gate::new(own_urls, data_dir.clone(), adopts_etcd_data, archive);
+        let gate = start_gate::Gate::new((name.clone(), own_urls), data_dir.clone(), adopts_etcd_data, archive);
         let node = NodeParts {
             backup: backup.map(|config| backup_parts(config, &requests)),
             disk: disk_settings(storage, &cluster, &requests.limits, log.compression),

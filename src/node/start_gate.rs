@@ -48,6 +48,7 @@ pub(crate) struct Gate {
     pub(crate) waiting: watch::Sender<Option<String>>,
     /// When the peer port began to accept, and for how long a sole member listens on it.
     opened: OnceLock<(Instant, Duration)>,
+    name: String,
     data_dir: PathBuf,
     adopts: bool,
     archive: Option<Location>,
@@ -90,7 +91,7 @@ pub(super) fn listed_others(name: &str, cluster: &Cluster) -> Vec<String> {
 
 impl Gate {
     pub(super) fn new(
-        own: Urls,
+        (name, own): (String, Urls),
         data_dir: PathBuf,
         adopts: bool,
         archive: Option<Location>,
@@ -99,6 +100,7 @@ impl Gate {
             port: EarlyPort::new(own),
             waiting: watch::Sender::new(None),
             opened: OnceLock::new(),
+            name,
             data_dir,
             adopts,
             archive,
@@ -161,7 +163,7 @@ impl Gate {
         connector: &Connector,
     ) -> Verdict {
         self.take_calls(passage);
-        let (core, own) = (&passage.core, passage.own);
+        let (core, own) = (&passage.core, (passage.own, &*self.name));
         let contacts: Vec<String> = core.contacts().map(str::to_owned).collect();
         let ask = |urls| {
             self.port

@@ -4,6 +4,7 @@ use crate::behaviour::{insist, read};
 use crate::membership::once_possible;
 use crate::support::cluster::{Cluster, connect_patiently, launch_at};
 use crate::support::{Options, READY, Server, free_port};
+use etcd_client::MemberAddOptions;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -155,6 +156,52 @@ async fn a_restored_member_waits_until_the_old_cluster_has_no_leader() {
     restore(&cluster, 1, &file, "restored");
     cluster.launch(1);
     assert_serves(&mut cluster, &[0, 1], "saved").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_members_wait_for_a_leaderless_old_member_that_would_bar_them() {
+    let mut cluster = Cluster::start(3);
+    let file = save(&cluster, "saved").await;
+    // After this read, member 2 has applied its own start.
+    assert_serves(&mut cluster, &[2], "saved").await;
+    [0, 1].into_iter().for_each(|it| wipe(&mut cluster, it));
+    for member in [0, 1] {
+        restore(&cluster, member, &file, "etcd-cluster");
+        cluster.launch(member);
+        assert_waits(cluster.server(member), "still runs on the old data");
+    }
+    cluster.kill(2);
+    assert_serves(&mut cluster, &[0, 1], "saved").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_member_that_nobody_can_dial_says_so_in_its_log_and_its_probe() {
+    let cluster = Cluster::start(1);
+    let url = format!("http://127.0.0.1:{}", free_port());
+    let (mut client, options) = (cluster.patient_client(0).await, MemberAddOptions::new());
+    let added = client.member_add([&url], Some(options.with_is_learner()));
+    added.await.unwrap();
+    let all = [
+        format!("m1={}", cluster.relay.urls[0]),
+        format!("new={url}"),
+    ];
+    let flags = [
+        "--initial-cluster-state=existing".to_owned(),
+        format!("--listen-peer-urls=http://127.0.0.1:{}", free_port()),
+    ];
+    let directory = cluster.data_dir_of(0).with_file_name("new");
+    let mut new = launch_at(&url, "new", &directory, &all, &flags);
+    let reason =
+        format!("no member has dialed it. Its peers must be able to dial its peer URL, {url}");
+    assert!(
+        new.logged(&reason)
+            .contains("the member waits for a leader")
+    );
+    let readiness = new.http("/readyz");
+    assert!(
+        readiness.contains(" 503 ") && readiness.contains(&reason),
+        "{readiness}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -109,8 +109,8 @@ impl Lineage {
         Index(self.spans.last().map_or(0, |it| it.last))
     }
 
-    /// The fingerprint of the data that the cluster was restored from. 0 if it was not restored, or by etcd or a
-    /// release through 1.3.0.
+    /// The fingerprint of the data that the cluster was restored from. 0 if it was not restored, or if its members ran
+    /// etcd or a release before 2.0.0 then.
     pub fn fingerprint(&self) -> u64 {
         let first = self.spans.first().filter(|it| it.term == 1);
         first.map_or(0, |it| it.leader)

@@ -31,6 +31,8 @@ pub struct Running {
     pub is_established: bool,
     /// Whether a member with the candidate's ID has done so.
     pub knows_candidate: bool,
+    /// Whether it lists a member with the candidate's name or one of its peer URLs.
+    pub lists_candidate: bool,
     /// Whether it has a leader now. It is asked only if the verdict depends on it.
     pub has_leader: bool,
 }

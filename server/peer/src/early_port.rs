@@ -160,16 +160,17 @@ impl EarlyPort {
         }
     }
 
-    /// Asks the process at these URLs, which are joined by commas. `own` is the ID that this member would have.
-    /// Also returns the member list of a running one.
+    /// Asks the process at these URLs, which are joined by commas. `own` is the ID that this member would have,
+    /// and `name` its name. Also returns the member list of a running one.
     pub async fn ask(
         &self,
         connector: &Connector,
         urls: &str,
-        own: Option<MemberId>,
+        (own, name): (Option<MemberId>, &str),
         needs_leader: impl Fn(&Running) -> bool,
     ) -> (Answer, Option<Found>) {
         let urls: Urls = urls.parse().unwrap_or_default();
+        let own_urls = self.own.to_strings();
         let headers = HeaderMap::from_iter([(HEADER, self.process.clone())]);
         let question = |url| join::request(connector, url, headers.clone(), TIMEOUT);
         let responses = join_all(urls.iter().map(question)).await;
@@ -189,6 +190,9 @@ impl EarlyPort {
                 fingerprint: claims.fingerprint,
                 is_established: started.clone().next().is_some(),
                 knows_candidate: started.any(|it| Some(MemberId(it.id)) == own),
+                lists_candidate: found.members.iter().any(|it| {
+                    it.name == name || it.peer_urls.iter().any(|url| own_urls.contains(url))
+                }),
                 has_leader: false,
             };
             running.has_leader = needs_leader(&running) && has_leader(connector, url).await;

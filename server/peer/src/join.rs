@@ -31,6 +31,13 @@ pub enum JoinError {
         /// What the last one came to.
         last: String,
     },
+    /// There is nobody to ask.
+    #[error(
+        "cannot fetch cluster info from peer urls: --initial-cluster-state is existing, but --initial-cluster lists no \
+         other member. To join a cluster, use the settings that `etcdctl member add` prints. To begin one, set \
+         --initial-cluster-state=new"
+    )]
+    Alone,
     /// The list of members differs.
     #[error(
         "error validating peerURLs: member count is unequal: --initial-cluster names {given} members, and the cluster \
@@ -132,9 +139,12 @@ impl Newcomer {
 
 /// Gets the member list from the first URL that answers. Retries while none answers and a name does not resolve.
 async fn fetch(connector: &Connector, urls: &[&EtcdUrl]) -> Result<Found, JoinError> {
+    if urls.is_empty() {
+        return Err(JoinError::Alone);
+    }
     let retries = Retries::start();
     loop {
-        let mut last = "--initial-cluster lists no other member".to_owned();
+        let mut last = String::new();
         let mut unresolved = None;
         for url in urls {
             last = match request(connector, url, HeaderMap::new(), TIMEOUT).await {

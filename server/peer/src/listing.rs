@@ -154,5 +154,5 @@ async fn ask(vetting: &Vetting, url: &EtcdUrl) -> Option<List> {
         pins: credential::read_pins(&response.1),
         members: join::read(response).ok()?.members,
     };
-    (vetting.own().shares_cluster(&peer) && peer.member != Some(own.member)).then_some(list)
+    vetting.own().trusts_list_of(&peer).then_some(list)
 }

@@ -15,6 +15,8 @@ pub enum Evidence {
     Voted(MemberId),
     /// A caller shows that. An exit would forget it, and the next start might hear no call.
     Claimed(String, ClusterId),
+    /// The same, and that caller has stopped answering since.
+    ClaimedBySilent(String, ClusterId),
     /// The cluster of this empty member was restored on others.
     OwnRestoredCluster(String),
     /// The cluster of this member has had a leader. So this member begins nothing.
@@ -27,6 +29,9 @@ pub enum Evidence {
     Opening(String),
     /// This member is restored, and a contact follows a leader of another cluster or history.
     OtherLeader(String, ClusterId),
+    /// This member is restored, and a contact without a leader has other data under the same cluster ID. That contact
+    /// would tell this member that it has lost its data.
+    OldMember(String),
     /// This member and a contact were restored into one cluster, from different data.
     OtherRestoredData(String),
     /// This member and a contact were restored into different clusters.
@@ -77,6 +82,8 @@ impl Evidence {
             | Self::DataNearby(..)
             | Self::NothingToAdopt(..) => Verdict::Exit(self),
             Self::Claimed(..)
+            | Self::ClaimedBySilent(..)
+            | Self::OldMember(_)
             | Self::OtherData(..)
             | Self::SilentCaller(..)
             | Self::Opening(_)
@@ -107,6 +114,16 @@ impl fmt::Display for Evidence {
             Self::Voted(member) => already_bootstrapped(*member),
             Self::Claimed(urls, cluster) => format!(
                 "this member has no data, but the member at {urls} knows it as a member of cluster {cluster}. {REJOIN}"
+            ),
+            Self::ClaimedBySilent(urls, cluster) => format!(
+                "this member has no data, but the member at {urls} has known it as a member of cluster {cluster}, and \
+                 is silent now. If that cluster is gone for good, restart this member to begin a new, empty one. \
+                 Otherwise start the other members, and put this member's data back or replace the member"
+            ),
+            Self::OldMember(urls) => format!(
+                "this member was restored, but the member at {urls} still runs on the old data. Stop that member, and \
+                 restore it from the same file. To keep the old data instead, force that member \
+                 (--force-new-cluster), and delete this member's data"
             ),
             Self::OtherData(urls, cluster) => format!(
                 "this member has no data, but the member at {urls} has data of cluster {cluster}. If that member was \

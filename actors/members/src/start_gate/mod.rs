@@ -74,6 +74,8 @@ struct Contact {
     calls_for: Option<ClusterId>,
     /// None before it is asked.
     answer: Option<Answer>,
+    /// Whether it has not answered the last question. `answer` may then be an earlier one.
+    is_silent: bool,
 }
 
 /// See the module.
@@ -121,6 +123,7 @@ impl StartGate {
             return;
         };
         let is_empty = self.candidate.restored.is_none();
+        contact.is_silent = answer == Answer::Silent;
         if answer == Answer::Empty {
             contact.calls_for = None;
         }
@@ -162,8 +165,13 @@ impl StartGate {
         match (contact.answer, &self.candidate.restored) {
             (None, _) if contact.is_listed => Some(Evidence::ListedUnasked),
             (None, _) => Some(Evidence::CallerUnasked),
+            (Some(Answer::Running(it)), None)
+                if contact.is_silent && it.knows_candidate && !contact.is_listed =>
+            {
+                Some(Evidence::ClaimedBySilent(urls.to_owned(), it.cluster))
+            }
             (Some(answer), None) => self.for_empty(urls.to_owned(), contact, answer),
-            (Some(answer), Some(_)) => self.for_restored(urls.to_owned(), answer),
+            (Some(answer), Some(_)) => self.for_restored(urls.to_owned(), contact, answer),
         }
     }
 
@@ -198,7 +206,7 @@ impl StartGate {
         }
     }
 
-    fn for_restored(&self, urls: String, answer: Answer) -> Option<Evidence> {
+    fn for_restored(&self, urls: String, contact: &Contact, answer: Answer) -> Option<Evidence> {
         let it = match answer {
             Answer::Running(it) => it,
             Answer::Restored(cluster, fingerprint) => Running {
@@ -211,8 +219,15 @@ impl StartGate {
         if self.is_own(&it) {
             it.is_established.then_some(Evidence::OwnCluster)
         } else if it.is_established {
-            it.has_leader
-                .then_some(Evidence::OtherLeader(urls, it.cluster))
+            // The flags of a clone may still list production, which has nothing to do with it.
+            let is_predecessor = it.lists_candidate || contact.calls_for.is_some();
+            let has_same_id = self.candidate.ids.is_some_and(|ids| ids.0 == it.cluster);
+            match it.has_leader {
+                true if is_predecessor || has_same_id => {
+                    Some(Evidence::OtherLeader(urls, it.cluster))
+                }
+                _ => has_same_id.then_some(Evidence::OldMember(urls)),
+            }
         } else if it.fingerprint == 0 {
             None
         } else if self.candidate.ids.is_some_and(|ids| ids.0 == it.cluster) {

@@ -18,13 +18,14 @@ fn gate(fingerprint: Option<u64>, listed: &[&str]) -> StartGate {
     })
 }
 
-/// `facts` has the words `established`, `knows` and `leader`.
+/// `facts` has the words `established`, `knows`, `leader` and `unrelated`.
 fn running(cluster: ClusterId, fingerprint: u64, facts: &str) -> Answer {
     Answer::Running(Running {
         cluster,
         fingerprint,
         is_established: facts.contains("established"),
         knows_candidate: facts.contains("knows"),
+        lists_candidate: !facts.contains("unrelated"),
         has_leader: facts.contains("leader"),
     })
 }
@@ -63,7 +64,9 @@ fn each_answer_of_a_listed_member_has_its_verdict() {
         (running(OWN, 8, "established leader"),          "Join",           "Wait OtherLeader"),
         (running(OWN, 0, "established knows leader"),    "Exit Voted",     "Wait OtherLeader"),
         (running(OWN, FILE, "established knows leader"), "Exit Voted",     "Wait OtherLeader"),
-        (running(OWN, 0, "established knows"),           "Exit Voted",     "Pass"),
+        (running(OWN, 0, "established knows"),           "Exit Voted",     "Wait OldMember"),
+        (running(OWN, 8, "established"),                 "Join",           "Wait OldMember"),
+        (running(OTHER, 0, "established leader unrelated"), "Wait OtherData", "Pass"),
         (running(OTHER, 0, "established leader"),        "Wait OtherData", "Wait OtherLeader"),
         (running(OTHER, 0, "established"),               "Wait OtherData", "Pass"),
     ];
@@ -91,6 +94,7 @@ fn a_sole_member_listens_and_remembers_a_caller_with_data() {
         (Answer::Silent, "Wait SilentCaller"),
         (running(OWN, 0, ""), "Pass"),
         (running(OWN, 0, "established knows"), "Wait Claimed"),
+        (Answer::Silent, "Wait ClaimedBySilent"),
         // The operator has removed this member from the cluster, and then stops the cluster.
         (running(OWN, 0, "established"), "Wait OtherData"),
         (Answer::Silent, "Wait OtherData"),

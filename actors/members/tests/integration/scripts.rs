@@ -3,7 +3,7 @@
 //! The member is 1, named `n1`. Commands: `new [version=3.N]`, `changed [members=1/2] [published=true] [version=V]
 //! [started=true] [pinned=true] [downgrade=V] [NOSPACE=ID] [CORRUPT=ID]` (what the replicated state says now),
 //! `connected V` (the version of member 2), `lead`, `follow`, `lost` (no leader is known), each in the term before or
-//! `term=N`, `raise KIND`, `tick MS`, and `ok PROPOSAL` or `fail PROPOSAL` for the outcome of a proposal: `publish`,
+//! `term=N`, `linked ID`, `raise KIND`, `tick MS`, and `ok PROPOSAL` or `fail PROPOSAL` for the outcome of a proposal: `publish`,
 //! `version` or an alarm. What is proposed then is shown after each.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
@@ -127,6 +127,7 @@ impl goldenscript::Runner for Runner {
                 let other = (MemberId(2), word.parse().unwrap());
                 self.reconciler.connected([other].into());
             }
+            "linked" => self.reconciler.linked(MemberId(word.parse()?)),
             "tick" => self.reconciler.tick(word.parse()?),
             "ok" => self.finished(word, true),
             "fail" => self.finished(word, false),

@@ -111,6 +111,12 @@ impl Own {
         self.shares_cluster(response) && response.member.is_none_or(|it| it == member)
     }
 
+    /// Whether the member list in a response can vouch for a caller. A removed member may list an old cluster.
+    pub fn trusts_list_of(&self, response: &Hello) -> bool {
+        let is_peer = |it| it != self.member && !self.state.removed.contains(&it);
+        self.shares_cluster(response) && response.member.is_none_or(is_peer)
+    }
+
     /// Who has answered a call-back for `caller`, which has used the name of `member`.
     pub fn found(&self, member: MemberId, caller: &Hello, responses: &[Hello]) -> Found {
         let found = |response: &Hello| match response.process.incarnation {

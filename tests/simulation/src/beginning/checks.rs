@@ -61,8 +61,13 @@ pub(super) fn ends(world: &World) -> usize {
         plan.hosts[*at].data != Data::Old && !matches!(world.states[*at], State::Running(_))
     };
     let held = (0..plan.hosts.len()).filter(is_held).count();
+    // An old member with the same cluster ID would bar the restored ones for good, so they wait until it is stopped.
+    let bars = |at: usize| match world.states[at] {
+        State::Running(old) => old.is_old && old.cluster == world.history(0).cluster,
+        _ => false,
+    };
     assert!(
-        held == 0 || !plan.is_ordinary,
+        held == 0 || !plan.is_ordinary || (0..plan.hosts.len()).any(bars),
         "the gate refuses ordinary work: {plan:?}"
     );
     held

@@ -151,6 +151,7 @@ impl World {
                     fingerprint: history.fingerprint,
                     is_established: published != 0,
                     knows_candidate: published >> asker & 1 == 1 && has_same_id,
+                    lists_candidate: history.members >> asker & 1 == 1,
                     has_leader: self.has_leader(*history) && !self.has(Bug::BlindToLeaders),
                 })
             }
