@@ -32,8 +32,6 @@ pub fn describe(incarnation: Incarnation, status: &MemberStatus) -> Process {
 
 /// Whether an open stream from a process must end.
 pub fn excludes(status: &MemberStatus, member: MemberId, process: Incarnation) -> bool {
-    status.raft.vetted.read(|it| {
-        it.forked.get(&member) == Some(&process)
-            || it.exclusive.get(&member).is_some_and(|it| *it != process)
-    })
+    let excluded = status.raft.vetted.read(|it| it.excludes(member, process));
+    excluded.is_some()
 }

@@ -14,6 +14,7 @@ use rusd_messages::MemberId;
 use rusd_messages::health::Report;
 use rusd_messages::participation::{PeerVerdict, Verdict};
 use rusd_messages::vetting::{Contact, Judgement};
+use rusd_raft::wire;
 
 const DIAL_INTERVAL_MS: u64 = 200;
 /// An open stream is probed every 4 seconds on average.
@@ -67,6 +68,7 @@ impl World {
             }
         }
         self.stall_transferring_leader(sender, &message);
+        let message = wire::received(wire::sent(message)).unwrap();
         let message = Message::Step((sender.member, sender.incarnation), message);
         let (from, to) = (Party::Peers, Party::Raft);
         self.input(member, Input::Message { from, to, message });

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, missing_docs)]
 
 mod beginning;
-mod copies;
+mod identity;
 mod leadership;
 mod membership;
 mod planted;

@@ -1,49 +1,57 @@
-//! The scenarios and their faults.
+//! Random faults, and the scenarios of copies and stale volumes.
 
-use super::{Cluster, Fault, HEALING_MS, STEP_MS};
+use super::{Cluster, Fault, HEALING_MS, SLOTS, STEP_MS, Scenario};
 use crate::network::id;
 use rusd_messages::Reply;
 use rusd_messages::raft::TransferLeader;
 use std::ops::Range;
 
 impl Cluster {
+    /// A copy of a member's volume runs while its original is in trouble.
+    pub(super) fn run_copy_of(&mut self, member: usize) {
+        let has_none = self.volumes[SLOTS + member].is_none();
+        if self.world.epoch().admitted[member] == member
+            && (has_none || self.world.random.percent(70))
+        {
+            self.replace_volume(SLOTS + member, self.volumes[member].clone());
+        }
+        let lasts_ms = self.world.random.within(2_000..7_000);
+        self.disturb_for(0..1_000);
+        if self.world.random.percent(30) {
+            self.inject_all(|it| Fault::SlowSender(it, member), lasts_ms - 1_000);
+        }
+        match self.world.random.within(0..3) {
+            0 => self.inject(Fault::Down(member), lasts_ms),
+            1 => self.inject_all(|it| Fault::Partition(it, member), lasts_ms),
+            _ => {
+                self.inject_all(|it| Fault::SlowReceiver(member, it), lasts_ms);
+                self.inject_all(|it| Fault::CannotDial(it, member), lasts_ms + 2_000);
+                // The original's last acknowledgements arrive while its copy still lags.
+                self.inject_all(|it| Fault::SlowReceiver(it, SLOTS + member), lasts_ms + 500);
+            }
+        }
+        self.disturb_for(3_000..5_000);
+        if self.world.random.percent(50) {
+            self.move_leader(member);
+        }
+        self.disturb_for(3_000..7_000);
+    }
+
     pub(super) fn run_copies(&mut self) {
         let size = self.world.size;
         for _ in 0..5 {
             let member = self.world.random.size(0..size / 2);
-            if self.world.checks.admitted[member] == member && self.world.random.percent(70) {
-                self.replace_volume(size + member, self.volumes[member].clone());
-            }
-            let lasts_ms = self.world.random.within(2_000..7_000);
-            self.disturb_for(0..1_000);
-            if self.world.random.percent(30) {
-                self.inject_all(|it| Fault::SlowSender(it, member), lasts_ms - 1_000);
-            }
-            match self.world.random.within(0..3) {
-                0 => self.inject(Fault::Down(member), lasts_ms),
-                1 => self.inject_all(|it| Fault::Partition(it, member), lasts_ms),
-                _ => {
-                    self.inject_all(|it| Fault::SlowReceiver(member, it), lasts_ms);
-                    self.inject_all(|it| Fault::CannotDial(it, member), lasts_ms + 2_000);
-                    // The original's last acknowledgements arrive while its copy still lags.
-                    self.inject_all(|it| Fault::SlowReceiver(it, size + member), lasts_ms + 500);
-                }
-            }
-            self.disturb_for(3_000..5_000);
-            if self.world.random.percent(50) {
-                self.move_leader(member);
-            }
-            self.disturb_for(3_000..7_000);
+            self.run_copy_of(member);
         }
         self.world.faults.clear();
         self.world.trace(format_args!("the faults end"));
         if self.world.random.percent(50) {
-            (size..2 * size).for_each(|it| self.inject(Fault::Down(it), 2 * HEALING_MS));
+            (SLOTS..SLOTS + size).for_each(|it| self.inject(Fault::Down(it), 2 * HEALING_MS));
         }
         self.serve(0..size);
         // A snapshot needs a link that both sides can dial.
         if !self.world.truncates {
-            (size..2 * size).for_each(|it| self.inject(Fault::Down(it), HEALING_MS));
+            (SLOTS..SLOTS + size).for_each(|it| self.inject(Fault::Down(it), HEALING_MS));
             let member = self.world.random.size(0..size);
             self.inject_all(|it| Fault::CannotDial(it, member), HEALING_MS);
             self.kill(member);
@@ -64,7 +72,7 @@ impl Cluster {
         self.disturb_for(500..3_000);
         self.world.faults.clear();
         self.serve(0..size);
-        self.world.checks.has_forked = true;
+        self.world.has_forked = true;
         for (host, volume) in stale.into_iter().enumerate() {
             self.replace_volume(host, volume);
             (quorum..size).for_each(|it| self.inject(Fault::Partition(host, it), HEALING_MS));
@@ -80,13 +88,13 @@ impl Cluster {
         self.disturb_for(6_000..8_000);
     }
 
-    fn replace_volume(&mut self, host: usize, volume: Option<super::Volume>) {
+    pub(super) fn replace_volume(&mut self, host: usize, volume: Option<super::Volume>) {
         self.world.trace(format_args!("{host} gets another volume"));
         self.kill(host);
         self.volumes[host] = volume;
     }
 
-    fn disturb_for(&mut self, span_ms: Range<u64>) {
+    pub(super) fn disturb_for(&mut self, span_ms: Range<u64>) {
         for _ in 0..self.world.random.within(span_ms) / STEP_MS {
             if self.world.random.percent(3) {
                 self.disturb();
@@ -95,9 +103,13 @@ impl Cluster {
         }
     }
 
-    fn disturb(&mut self) {
-        let (size, random) = (self.world.size, &mut self.world.random);
-        let (host, member) = (random.size(0..size + size / 2), random.size(0..size));
+    pub(super) fn disturb(&mut self) {
+        let (hosts, members) = (self.hosts(), self.world.members());
+        let (is_joint, random) = (
+            self.world.scenario == Scenario::Joint,
+            &mut self.world.random,
+        );
+        let (host, member) = (random.pick(&hosts), random.pick(&members));
         let lasts_ms = random.within(100..5_000);
         match random.within(0..10) {
             0 => self.kill(host),
@@ -111,6 +123,7 @@ impl Cluster {
             }
             6 => self.inject_all(|it| Fault::SlowSender(it, member), lasts_ms),
             7 => self.inject(Fault::SlowReceiver(host, member), lasts_ms),
+            8 if is_joint => self.inject(Fault::Lossy(host), lasts_ms),
             _ => self.move_leader(member),
         }
     }
@@ -125,11 +138,19 @@ impl Cluster {
         }
     }
 
-    fn inject_all(&mut self, fault: impl Fn(usize) -> Fault, lasts_ms: u64) {
-        (0..self.world.size * 3 / 2).for_each(|it| self.inject(fault(it), lasts_ms));
+    pub(super) fn inject_all(&mut self, fault: impl Fn(usize) -> Fault, lasts_ms: u64) {
+        for host in self.hosts() {
+            self.inject(fault(host), lasts_ms);
+        }
     }
 
-    fn inject(&mut self, fault: Fault, lasts_ms: u64) {
+    /// The hosts on which a process can run.
+    pub(super) fn hosts(&self) -> Vec<usize> {
+        let can_run = |it: &usize| self.volumes[*it].as_ref().is_some_and(|it| !it.is_refused);
+        (0..2 * SLOTS).filter(can_run).collect()
+    }
+
+    pub(super) fn inject(&mut self, fault: Fault, lasts_ms: u64) {
         self.world
             .trace(format_args!("{fault:?} for {lasts_ms} ms"));
         let until_ms = self.world.faults.entry(fault).or_default();

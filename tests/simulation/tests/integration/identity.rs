@@ -1,7 +1,7 @@
-//! Copies, stale volumes and one-way links. `RUSD_TEST_SEED=N` traces one seed.
+//! Keys, copies, stale volumes, recoveries, membership changes and etcd peers. `RUSD_TEST_SEED=N` traces one seed.
 
 use rusd_simulation::Tally;
-use rusd_simulation::copies::{Bug, Scenario, run};
+use rusd_simulation::identity::{Bug, Scenario, run};
 
 fn explore(scenario: Scenario, events: &[&str]) {
     if let Ok(seed) = std::env::var("RUSD_TEST_SEED") {
@@ -32,6 +32,26 @@ fn a_copy_makes_no_second_quorum_and_its_original_returns() {
         "snapshots installed",
     ];
     explore(Scenario::Copies, &events);
+}
+
+#[test]
+fn no_recovery_or_change_loses_a_write_or_keeps_a_cluster_from_starting() {
+    let events = [
+        "additions",
+        "admissions of copies",
+        "changes beside a full disk",
+        "changes refused for a full disk",
+        "etcd leaders",
+        "intruders",
+        "leaders lost after a removal",
+        "members forced out",
+        "removals",
+        "restarts",
+        "restores",
+        "unknown members forced out",
+        "waits at the start gate",
+    ];
+    explore(Scenario::Joint, &events);
 }
 
 #[test]
@@ -76,16 +96,24 @@ macro_rules! found {
 
 found! {
     a_trusted_copy_is_found: CallBackAlwaysSucceeds, Copies, 4, "two quorums";
-    a_missing_admission_is_found: CallBackNeverReported, Copies, 2, "does not serve";
+    a_missing_admission_is_found: CallBackNeverReported, Copies, 8, "does not serve";
     a_falsely_held_admission_is_found: ClaimsEveryAdmission, Copies, 1, "false alarm";
-    admissions_lost_in_a_restart_are_found: AdmissionsNotStored, Copies, 1, "false alarm";
+    admissions_lost_in_a_restart_are_found: AdmissionsNotStored, Copies, 2, "false alarm";
     admissions_lost_in_a_snapshot_are_found: SnapshotLacksAdmissions, Copies, 4, "false alarm";
-    a_message_from_another_process_is_found: SenderNotNamed, Copies, 1, "false alarm";
+    a_message_from_another_process_is_found: SenderNotNamed, Copies, 11, "false alarm";
     a_message_for_another_process_is_found: AddresseeNotNamed, Copies, 14, "false alarm";
-    a_start_of_a_copy_taken_for_a_loss_is_found: StartOfCopyProvesLoss, Copies, 5, "false alarm";
-    a_copy_that_keeps_leading_is_found: DisputeNotSent, Copies, 105, "does not serve";
-    histories_that_are_not_compared_are_found: TipNotSent, StaleQuorum, 17, "mixes two forks";
+    a_start_of_a_copy_taken_for_a_loss_is_found: StartOfCopyProvesLoss, Copies, 6, "false alarm";
+    a_copy_that_keeps_leading_is_found: DisputeNotSent, Copies, 111, "does not serve";
+    histories_that_are_not_compared_are_found: TipNotSent, StaleQuorum, 25, "mixes two forks";
     a_snapshot_without_terms_is_found: SnapshotLacksTerms, HiddenFork, 1, "replaces committed entries";
     a_snapshot_without_leaders_is_found: SnapshotLacksLeaders, HiddenFork, 3, "replaces committed entries";
-    terms_lost_in_a_restart_are_found: TermsNotStored, HiddenFork, 3, "replaces committed entries";
+    terms_lost_in_a_restart_are_found: TermsNotStored, HiddenFork, 6, "replaces committed entries";
+    a_key_that_a_caller_shows_is_found: CallersKeyCounts, Joint, 1, "serves an intruder";
+    a_key_that_is_shown_late_is_found: KeyShownLate, Joint, 1, "refuses the key";
+    a_lost_publication_is_found: PublicationNotRepeated, Joint, 6, "a start is late";
+    a_vote_without_its_commit_term_is_found: VoteLacksCommitTerm, Joint, 8, "does not serve";
+    forgotten_former_peers_are_found: FormerPeersNotStored, Joint, 1, "an old member goes on";
+    an_unknown_old_member_that_goes_on_is_found: ReadNeverSucceeds, Joint, 9, "an old member goes on";
+    a_change_that_ignores_a_full_disk_is_found: ConditionsIgnored, Joint, 4, "stopped all writes";
+    a_restore_beside_a_leaderless_member_is_found: GateOverlooksLeaderless, Joint, 24, "false alarm";
 }

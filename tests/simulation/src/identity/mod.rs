@@ -1,19 +1,31 @@
-//! The cores of Raft and participation among copies of volumes, stale volumes, and links that one side cannot dial.
+//! Who is who: the judge of callers, Raft, participation, the reconciler and the start gate together.
 //!
-//! Host `n` has the original volume of member `n`, and its peer URL. Host `size + n` may have a copy, and has no URL.
+//! They meet keys, intruders, copies, stale volumes, forces, restores, membership changes, etcd peers, lost messages and
+//! links that one side cannot dial. Each message passes through `rusd_raft::wire`. Signatures are not computed: a
+//! process simply has its key. An etcd peer is the same Raft core, which tells nothing of itself and believes everyone.
+//!
+//! Host `n` has the original volume of member `n`, and its peer URL. Host `SLOTS + n` may have a copy, and has no URL.
+//! A force or a restore begins a new *epoch*, which has a history of its own.
 
 mod checks;
+mod contacts;
 mod faults;
+mod operator;
 mod process;
 mod transport;
+mod volume;
 
-use crate::disk::LogDisk;
+use crate::network::{MEMBERS_MAX, number};
 use crate::random::Random;
 use crate::tally::Tally;
-use checks::Checks;
-use process::{Process, Volume};
+use checks::Epoch;
+use process::Process;
+use rusd_members::start_gate::StartGate;
+use rusd_messages::MemberId;
 use std::collections::BTreeMap;
+use volume::Volume;
 
+const SLOTS: usize = MEMBERS_MAX;
 const STEP_MS: u64 = 50;
 const HEALING_MS: u64 = 40_000;
 
@@ -26,6 +38,8 @@ pub enum Scenario {
     StaleQuorum,
     /// The same, but no sighting shows the fork. That leaves the check of snapshots.
     HiddenFork,
+    /// An operator changes members, moves between etcd and rusd, forces and restores, beside a copy and lost messages.
+    Joint,
 }
 
 /// A falsified input or output of a core.
@@ -44,6 +58,22 @@ pub enum Bug {
     SnapshotLacksTerms,
     SnapshotLacksLeaders,
     TermsNotStored,
+    /// The key of a caller counts, and not the one at the recorded URL.
+    CallersKeyCounts,
+    /// A process dials before its port shows its key.
+    KeyShownLate,
+    /// A publication that the transport has dropped waits for its timeout.
+    PublicationNotRepeated,
+    /// The wire drops the term of a vote's commit index.
+    VoteLacksCommitTerm,
+    /// A forced member forgets whom it has forced out.
+    FormerPeersNotStored,
+    /// A forced member's linearizable read never succeeds.
+    ReadNeverSucceeds,
+    /// The start gate takes an old member without a leader for silent.
+    GateOverlooksLeaderless,
+    /// The check of a membership change takes each connected member for fit.
+    ConditionsIgnored,
 }
 
 /// A fault of one or two hosts.
@@ -56,12 +86,19 @@ enum Fault {
     SlowSender(usize, usize),
     /// Messages from one host to another stay in the receiver's queue.
     SlowReceiver(usize, usize),
+    /// A fifth of the messages from a host are lost.
+    Lossy(usize),
+    /// All appends to a member are lost.
+    LosesAppends(usize),
+    /// A host writes nothing to its log.
+    FullDisk(usize),
 }
 
 /// All that is outside of the hosts.
 struct World {
     scenario: Scenario,
     bug: Option<Bug>,
+    /// How many members have bootstrapped the cluster.
     size: usize,
     pre_vote: bool,
     truncates: bool,
@@ -70,7 +107,12 @@ struct World {
     now_ms: u64,
     /// When each fault ends.
     faults: BTreeMap<Fault, u64>,
-    checks: Checks,
+    /// The operator uses the last one.
+    epochs: Vec<Epoch>,
+    /// Whether a quorum has lost data. Raft then guarantees nothing, but each member must keep its own history.
+    has_forked: bool,
+    /// The host of each process, by its mark.
+    hosts: BTreeMap<u64, usize>,
     tally: Tally,
 }
 
@@ -88,12 +130,24 @@ impl World {
             println!("{:>6} ms: {event}", self.now_ms);
         }
     }
+
+    fn epoch(&self) -> &Epoch {
+        self.epochs.last().unwrap()
+    }
+
+    /// The members of the operator's cluster.
+    fn members(&self) -> Vec<usize> {
+        let members = self.epoch().state.members.iter();
+        members.map(|it| number(MemberId(it.id))).collect()
+    }
 }
 
 struct Cluster {
     world: World,
     volumes: Vec<Option<Volume>>,
     processes: Vec<Option<Process>>,
+    /// The restored hosts that have yet to start.
+    gates: BTreeMap<usize, StartGate>,
 }
 
 impl Cluster {
@@ -102,24 +156,27 @@ impl Cluster {
         self.world.now_ms = now_ms;
         self.world.faults.retain(|_, until_ms| *until_ms > now_ms);
         for host in 0..self.volumes.len() {
-            let is_down = self.world.suffers(Fault::Down(host));
-            let Some(volume) = self.volumes[host]
-                .as_mut()
-                .filter(|it| !is_down && !it.is_refused)
-            else {
+            let may_run = self.volumes[host].as_ref().is_some_and(|it| {
+                !it.is_refused && (!it.is_removed || self.processes[host].is_some())
+            });
+            if !may_run || self.world.suffers(Fault::Down(host)) || !self.passes_gate(host) {
                 self.kill(host);
                 continue;
-            };
+            }
+            let volume = self.volumes[host].as_mut().unwrap();
             let process = self.processes[host]
                 .get_or_insert_with(|| Process::start(host, volume, &mut self.world));
             process.step(volume, &mut self.world);
-            self.world.checks.check_quorums(&self.volumes);
+            self.world.epochs[process.epoch].check_quorums(process.epoch, &self.volumes);
             self.communicate(host);
+        }
+        if self.world.random.percent(2) {
+            self.intrude();
         }
     }
 
     /// Runs until each of these hosts has joined and has served a new read.
-    fn serve(&mut self, hosts: std::ops::Range<usize>) {
+    fn serve(&mut self, hosts: impl IntoIterator<Item = usize>) {
         let began_ms = self.world.now_ms;
         for host in hosts {
             while self.processes[host]
@@ -140,6 +197,8 @@ impl Cluster {
 pub fn run(seed: u64, scenario: Scenario, bug: Option<Bug>, is_traced: bool) -> Tally {
     let mut random = Random::new(seed);
     let size = random.pick(&[3, 3, 5]);
+    let volume = |host| (host < size).then(|| Volume::founded(size, &mut random));
+    let volumes: Vec<_> = (0..2 * SLOTS).map(volume).collect();
     let world = World {
         scenario,
         bug,
@@ -150,19 +209,22 @@ pub fn run(seed: u64, scenario: Scenario, bug: Option<Bug>, is_traced: bool) -> 
         random,
         now_ms: 0,
         faults: BTreeMap::new(),
-        checks: Checks::new(size),
+        epochs: vec![Epoch::new(volumes[0].as_ref().unwrap())],
+        has_forked: false,
+        hosts: BTreeMap::new(),
         tally: Tally::default(),
     };
-    let volume = |host| (host < size).then(|| Volume::new(LogDisk::founded(size)));
     let mut cluster = Cluster {
         world,
-        volumes: (0..2 * size).map(volume).collect(),
-        processes: (0..2 * size).map(|_| None).collect(),
+        volumes,
+        processes: (0..2 * SLOTS).map(|_| None).collect(),
+        gates: BTreeMap::new(),
     };
     cluster.serve(0..size);
     match scenario {
         Scenario::Copies => cluster.run_copies(),
         Scenario::StaleQuorum | Scenario::HiddenFork => cluster.run_stale_quorum(),
+        Scenario::Joint => cluster.run_joint(),
     }
     cluster.world.tally
 }
