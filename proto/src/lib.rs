@@ -30,6 +30,7 @@ pub mod member_json;
 pub mod odd_entry;
 mod pin;
 pub mod prefixes;
+pub mod quorum;
 pub mod release;
 pub mod request;
 pub mod response;

@@ -11,6 +11,7 @@ const STATUS: &str = "actors/messages/src/cells/status.rs";
 const WRITERS: &[(&str, &str)] = &[
     ("apply_load", "actors/mvcc/src/start.rs"),
     ("closes", "src/server/accept.rs"),
+    ("condition", "actors/leadership/src/actor.rs"),
     ("disk", "src/node/disk_monitor.rs"),
     ("joined", "src/node.rs"),
     ("leader_move", "server/api/src/services/cluster.rs"),

@@ -82,11 +82,8 @@ impl Leadership {
         let (status, connections) = (&self.links.status, &self.links.connections);
         let reports = |id| connections.is_rusd(id);
         let (reporting, legacy) = connections.all().into_keys().partition(|it| reports(*it));
-        // The cause is set before the pause and cleared after it, so one of the two reads sees it.
-        let lacked_files = status.disk.lacks_files.get();
-        let is_paused = status.disk.appends_paused.get();
         Facts {
-            lacks_files: is_paused && (lacked_files || status.disk.lacks_files.get()),
+            condition: status.log_fault().unwrap_or_default(),
             raft: self.raft_facts(),
             reporting,
             legacy,
@@ -95,11 +92,9 @@ impl Leadership {
             writing_since_ms: status.raft.writing.get(),
             is_short: status.disk.short_of_space.get(),
             snapshot_room_bytes: status.disk.snapshot_room_bytes.get().unwrap_or(0),
-            is_paused,
             is_outpaced: status.raft.outpaced.get(),
             is_leaving: self.handover.is_some(),
             busy_ms: status.raft.busy_ms(),
-            is_overrun: status.raft.overrun.get(),
             ..Facts::default()
         }
     }
@@ -132,6 +127,7 @@ impl Ticking for Leadership {
             .offer_commands(|it| links.commands.tell(it).is_ok());
 
         let (health, shared) = (self.core.health(), Writer::of(&links.status.peers));
+        Writer::of(&links.status.condition).set(health.condition());
         shared.set_short(health.peers_short());
         shared.set_room(health.peers_room());
         shared.set_awaited(health.awaited().to_vec());

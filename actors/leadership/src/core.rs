@@ -1,4 +1,4 @@
-//! The core of the actor: decides whether this member could lead, and runs [`Health`] and [`Priorities`] with that.
+//! The core of the actor: decides on this member's condition, and runs [`Health`] and [`Priorities`] with that.
 
 use crate::commands::Commands;
 use crate::health::{Cause, Facts, Health, Move};
@@ -7,6 +7,7 @@ use rusd_messages::health::Report;
 use rusd_messages::leadership::{LeaderCommand, LeaderMove, Notice};
 use rusd_messages::{MemberId, Published};
 use rusd_proto::etcdserverpb::AlarmType;
+use rusd_proto::quorum::{Condition, STALLED_AFTER_MS, majority};
 
 /// What to do after a tick.
 pub(crate) struct Effects {
@@ -63,11 +64,23 @@ impl Core {
     ) -> Effects {
         facts.voters = self.voters.iter().copied().collect();
         facts.has_joined = self.has_joined;
-        facts.is_short |= facts.is_paused && !facts.lacks_files;
-        let mut waits = facts.writing_since_ms.into_iter().chain(applying_since_ms);
-        let is_stalled = waits.any(|it| now_ms.saturating_sub(it) >= self.config.interval_ms);
-        facts.raft.is_healthy =
-            self.has_joined && !self.is_corrupt && !is_stalled && self.votes_in_quorum(&facts);
+        let waits = facts.writing_since_ms.into_iter().chain(applying_since_ms);
+        let waited_ms = waits.min().map_or(0, |it| now_ms.saturating_sub(it));
+        // A wait of an election timeout would fail a transfer. Only a longer one makes this member unfit.
+        let is_late = waited_ms >= self.config.interval_ms;
+        let faults = [
+            (facts.is_short, Condition::ShortOfSpace),
+            (self.is_corrupt, Condition::Corrupt),
+            (facts.raft.is_stopping, Condition::Stopping),
+            (is_late && waited_ms >= STALLED_AFTER_MS, Condition::Stalled),
+        ];
+        let present = (faults.into_iter()).filter_map(|(holds, fault)| holds.then_some(fault));
+        facts.condition = present.fold(facts.condition, Condition::max);
+        facts.is_short |= facts.condition == Condition::FullDisk;
+        facts.raft.is_healthy = self.has_joined
+            && facts.condition.may_lead()
+            && !is_late
+            && self.votes_in_quorum(&facts);
 
         let (term, notice) = (facts.raft.term, self.priorities.tick(now_ms, &facts.raft));
         let before = Cause::ALL.map(|it| (it, self.health.has(it)));
@@ -91,7 +104,7 @@ impl Core {
         let own = &self.config.member;
         let is_reached = |id: &&MemberId| *id == own || facts.is_connected(**id);
         self.voters.contains(own)
-            && 2 * self.voters.iter().filter(is_reached).count() > self.voters.len()
+            && self.voters.iter().filter(is_reached).count() >= majority(self.voters.len())
     }
 
     /// Call it after each tick. `accepts` passes a command to Raft, unless its port is full.
@@ -119,11 +132,11 @@ mod tests {
     use super::*;
     use rusd_proto::etcdserverpb::{AlarmMember, Member};
 
-    /// Whether member 1 of three voters reports that it can lead, after `spoil`.
-    fn can_lead(
+    /// The condition that member 1 of three voters reports after `spoil`, and whether it can lead.
+    fn reported(
         spoil: impl FnOnce(&mut Core, &mut Published, &mut Facts),
         applying_since_ms: Option<u64>,
-    ) -> bool {
+    ) -> (Condition, bool) {
         let mut core = Core::new(PriorityConfig {
             member: MemberId(1),
             priority: 0,
@@ -139,27 +152,33 @@ mod tests {
         (core.has_joined, facts.legacy) = (true, [MemberId(2)].into());
         spoil(&mut core, &mut published, &mut facts);
         core.changed(&published);
-        let report = core.tick(5_000, facts, applying_since_ms).report;
-        report.unwrap().condition.can_lead
+        let report = core.tick(5_000, facts, applying_since_ms).report.unwrap();
+        (report.condition(), report.summary.can_lead)
     }
 
     #[test]
-    fn only_a_joined_voter_with_a_quorum_and_without_a_stall_or_corruption_can_lead() {
-        let corrupt = |member_id| AlarmMember {
-            member_id,
-            alarm: AlarmType::Corrupt as i32,
-        };
-        assert!(can_lead(
-            |_, state, _| state.alarms.push(corrupt(2)),
-            Some(4_001)
-        ));
-        assert!(!can_lead(|_, state, _| state.alarms.push(corrupt(1)), None));
-        assert!(!can_lead(|_, _, _| {}, Some(4_000)));
-        assert!(!can_lead(|core, _, _| core.has_joined = false, None));
-        assert!(!can_lead(
-            |_, state, _| state.members[0].is_learner = true,
-            None
-        ));
-        assert!(!can_lead(|_, _, facts| facts.legacy.clear(), None));
+    fn a_member_reports_its_most_serious_fault_and_leads_only_as_a_timely_voter_with_a_quorum() {
+        use Condition::*;
+        fn corrupt(member_id: u64) -> AlarmMember {
+            let alarm = AlarmType::Corrupt as i32;
+            AlarmMember { member_id, alarm }
+        }
+        type Spoil = fn(&mut Core, &mut Published, &mut Facts);
+        #[rustfmt::skip]
+        let cases: [(Spoil, Option<u64>, Condition, bool); 10] = [
+            (|_, state, _| state.alarms.push(corrupt(2)), Some(4_001), Fit, true),
+            (|_, _, _| {}, Some(4_000), Fit, false),
+            (|core, _, _| core.has_joined = false, None, Fit, false),
+            (|_, state, _| state.members[0].is_learner = true, None, Fit, false),
+            (|_, _, facts| facts.legacy.clear(), None, Fit, false),
+            (|_, _, facts| facts.is_short = true, None, ShortOfSpace, true),
+            (|_, state, _| state.alarms.push(corrupt(1)), None, Corrupt, false),
+            (|_, _, facts| facts.raft.is_stopping = true, None, Stopping, false),
+            (|_, _, facts| facts.is_short = true, Some(3_000), Stalled, false),
+            (|_, _, facts| facts.condition = MissingFiles, Some(3_000), MissingFiles, false),
+        ];
+        for (case, (spoil, since_ms, condition, can_lead)) in cases.into_iter().enumerate() {
+            assert_eq!(reported(spoil, since_ms), (condition, can_lead), "{case}");
+        }
     }
 }

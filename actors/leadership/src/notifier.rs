@@ -36,6 +36,8 @@ impl Notifier {
         status.disk.short_of_space.wake_on_change(waker());
         status.disk.appends_paused.wake_on_change(waker());
         status.raft.outpaced.wake_on_change(waker());
+        status.raft.overrun.wake_on_change(waker());
+        status.stopping.wake_on_change(waker());
         notifier
     }
 

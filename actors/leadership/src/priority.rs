@@ -126,8 +126,8 @@ impl Priorities {
     pub fn tick(&mut self, now_ms: u64, facts: &Facts) -> Option<Notice> {
         self.now_ms = self.now_ms.max(now_ms);
         self.follow(facts);
-        let is_fit = facts.is_healthy && !facts.is_stopping;
-        self.healthy_since_ms = is_fit.then(|| self.healthy_since_ms.unwrap_or(self.now_ms));
+        let may_bid = facts.is_healthy && !facts.is_stopping;
+        self.healthy_since_ms = may_bid.then(|| self.healthy_since_ms.unwrap_or(self.now_ms));
         let leader = facts.leader.filter(|it| *it != self.config.member)?;
         if self.now_ms >= self.after(self.leadership_since_ms, SETTLED) {
             self.backoffs.remove(&leader);

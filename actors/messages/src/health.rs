@@ -5,6 +5,7 @@
 
 use crate::MemberId;
 use prost::Message as _;
+use rusd_proto::quorum::{Condition, STALLED_AFTER_MS};
 use rusd_proto::raftpb::Message;
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ const BYTES_MAX: usize = 16 << 10;
 pub struct Report {
     /// What rarely changes. A change is sent at once, and wakes the receiver.
     #[prost(message, required, tag = "1")]
-    pub condition: Condition,
+    pub summary: Summary,
     /// The sender's applied index.
     #[prost(uint64, tag = "2")]
     pub applied: u64,
@@ -46,9 +47,9 @@ pub struct Report {
     pub snapshot_room_bytes: u64,
 }
 
-/// A part of a [`Report`].
+/// The part of a [`Report`] that rarely changes.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Condition {
+pub struct Summary {
     /// The peers whose reports arrive.
     #[prost(fixed64, repeated, tag = "1")]
     pub hears: Vec<u64>,
@@ -76,12 +77,35 @@ pub struct Condition {
     /// Its `--leader-priority`.
     #[prost(uint32, tag = "9")]
     pub priority: u32,
-    /// Whether its log takes no entries, for lack of space or files.
+    /// Whether its log takes no entries, for lack of space or files. Release 2.0.0 reads this instead of the condition.
     #[prost(bool, tag = "10")]
     pub is_paused: bool,
+    /// The number of its [`Condition`]. Read it with [`Report::condition`], because release 2.0.0 sends none.
+    #[prost(int32, optional, tag = "11")]
+    pub condition_number: Option<i32>,
+}
+
+/// How long a report counts. A member sends one each second.
+pub fn report_lifetime_ms(election_ms: u64) -> u64 {
+    election_ms.max(1_000) * 5 / 2
 }
 
 impl Report {
+    /// The sender's condition. If the report names none that this release knows, the other fields give it.
+    pub fn condition(&self) -> Condition {
+        let summary = &self.summary;
+        let named = summary.condition_number.map(Condition::try_from);
+        match (named, summary.is_paused, summary.is_short) {
+            (Some(Ok(condition)), ..) => condition,
+            (_, true, true) => Condition::FullDisk,
+            (_, true, false) => Condition::MissingFiles,
+            // A learner and a member that has yet to join cannot lead either, but they are fit.
+            _ if !summary.can_lead && self.sync_ms >= Some(STALLED_AFTER_MS) => Condition::Stalled,
+            (_, _, true) => Condition::ShortOfSpace,
+            _ => Condition::Fit,
+        }
+    }
+
     /// The message that carries this report.
     pub fn envelope(&self, from: MemberId, to: MemberId) -> Message {
         Message {
@@ -99,5 +123,39 @@ impl Report {
             return None;
         }
         Self::decode(message.context.strip_prefix(PREFIX)?).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_without_a_known_condition_gives_it_by_its_other_fields() {
+        for (is_paused, is_short, sync_ms, expected) in [
+            (false, false, None, Condition::Fit),
+            (false, false, Some(1_999), Condition::Fit),
+            (false, false, Some(2_000), Condition::Stalled),
+            (false, true, None, Condition::ShortOfSpace),
+            (true, true, None, Condition::FullDisk),
+            (true, false, None, Condition::MissingFiles),
+        ] {
+            let condition = |condition_number| {
+                let summary = Summary {
+                    is_paused,
+                    is_short,
+                    condition_number,
+                    ..Summary::default()
+                };
+                let report = Report {
+                    summary,
+                    sync_ms,
+                    ..Report::default()
+                };
+                Report::of(&report.envelope(MemberId(1), MemberId(2))).map(|it| it.condition())
+            };
+            assert_eq!([None, Some(99)].map(condition), [Some(expected); 2]);
+            assert_eq!(condition(Some(3)), Some(Condition::Stopping));
+        }
     }
 }

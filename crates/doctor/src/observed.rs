@@ -3,6 +3,7 @@
 use crate::Result;
 use crate::metrics::Metrics;
 use rusd_proto::etcdserverpb as pb;
+use rusd_proto::quorum::{self, Condition};
 use rusd_x509::{Certificate, Malformed};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -237,9 +238,20 @@ impl Member {
 
     /// Whether it is reachable and can serve.
     pub fn is_healthy(&self) -> bool {
-        self.probe.as_ref().is_ok_and(|probe| probe.health.is_ok())
-            && self.stall_seconds().is_none()
-            && self.relaying_cause().is_none()
+        self.condition().is_fit()
+    }
+
+    /// What its probe shows. A member that is catching up after a fault still counts as overrun. Other checks judge
+    /// space and alarms.
+    pub(crate) fn condition(&self) -> Condition {
+        match self.relaying_cause() {
+            Some(cause) if cause.starts_with("missing_files") => Condition::MissingFiles,
+            Some(cause) if cause.starts_with("full_disk") => Condition::FullDisk,
+            Some(_) => Condition::Overrun,
+            None if self.stall_seconds().is_some() => Condition::Stalled,
+            None if self.probe.as_ref().is_ok_and(|it| it.health.is_ok()) => Condition::Fit,
+            None => Condition::Unreachable,
+        }
     }
 
     pub(crate) fn relaying_cause(&self) -> Option<&str> {
@@ -248,8 +260,7 @@ impl Member {
 
     /// Whether its open files were deleted, moved or replaced.
     pub(crate) fn lacks_files(&self) -> bool {
-        self.relaying_cause()
-            .is_some_and(|it| it.starts_with("missing_files"))
+        self.condition() == Condition::MissingFiles
     }
 
     /// A member with a hung disk still serves reads.
@@ -336,7 +347,7 @@ impl Cluster {
 
     /// How many voters are a majority.
     pub fn quorum(&self) -> usize {
-        self.voters().count() / 2 + 1
+        quorum::majority(self.voters().count())
     }
 
     /// The members that have responded.

@@ -124,9 +124,9 @@ impl Consensus<'_> {
 
     /// Fails with the [`refusal`] while this member cannot follow the log.
     pub(super) fn check_serving(self) -> Result<(), EtcdError> {
-        match self.status().can_serve() {
-            true => Ok(()),
-            false => Err(refusal()),
+        match self.status().log_fault() {
+            None => Ok(()),
+            Some(_) => Err(refusal()),
         }
     }
 

@@ -27,6 +27,7 @@ use rusd_messages::{
 use rusd_proto::EtcdError;
 use rusd_proto::conf_change::Change;
 use rusd_proto::etcdserverpb as pb;
+use rusd_proto::quorum::Condition;
 use rusd_proto::request::RequestIds;
 use rusd_state::KvError;
 use rusd_state::auth::Auth;
@@ -231,6 +232,11 @@ impl Context {
     /// Whether a member runs etcd.
     pub fn is_etcd(&self, member: &pb::Member) -> bool {
         Cluster::of(self).is_etcd(member)
+    }
+
+    /// The condition of any member, as far as this one knows it.
+    pub fn condition(&self, member: MemberId) -> Condition {
+        Cluster::of(self).condition(member)
     }
 
     /// Promotes a learner, if this member leads. Returns the new member list.

@@ -17,6 +17,7 @@ use rusd_messages::metrics::gauge;
 use rusd_messages::{MemberId, MemberStatus, Writer};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
+use rusd_proto::quorum::Condition;
 use rusd_storage::ReadAt;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError, Weak};
@@ -39,19 +40,19 @@ static RELAYING: LazyLock<IntGauge> = LazyLock::new(|| {
 
 /// Why this member is relaying. None if it follows the log.
 pub fn cause(status: &MemberStatus) -> Option<&'static str> {
-    if status.disk.lacks_files.get() {
-        Some(
-            "missing_files: the data directory, the log or the storage was deleted, moved or replaced",
-        )
-    } else if status.disk.appends_paused.get() {
-        Some("full_disk: the Raft log accepts no entries until the disk has free space")
-    } else if status.raft.overrun.get() {
-        Some("slow_disk: too many entries wait for the disk")
-    } else if status.relaying.get() {
-        Some("catching_up: the disk has recovered, and the member is still behind")
-    } else {
-        None
-    }
+    Some(match status.log_fault() {
+        Some(Condition::MissingFiles) => {
+            "missing_files: the data directory, the log or the storage was deleted, moved or replaced"
+        }
+        Some(Condition::FullDisk) => {
+            "full_disk: the Raft log accepts no entries until the disk has free space"
+        }
+        Some(_) => "slow_disk: too many entries wait for the disk",
+        None if status.relaying.get() => {
+            "catching_up: the disk has recovered, and the member is still behind"
+        }
+        None => return None,
+    })
 }
 
 /// Relays a call that a handler makes for its client.
@@ -103,16 +104,17 @@ impl Api {
     pub fn with_relaying<T>(&self, work: impl FnOnce(&mut Core, &Facts) -> T) -> T {
         let (context, status) = (&self.context, &self.context.status);
         let mut core = (self.relaying.core.lock()).unwrap_or_else(PoisonError::into_inner);
+        let fault = status.log_fault();
         let facts = Facts {
-            takes_entries: status.can_serve(),
+            takes_entries: fault.is_none(),
             revision: self.revision(),
-            lacks_files: status.disk.lacks_files.get(),
+            lacks_files: fault == Some(Condition::MissingFiles),
             has_auth: context.auth_enabled(),
             others_may_commit: status
                 .raft
                 .leader()
                 .is_some_and(|it| match it == context.member {
-                    true => !status.disk.appends_paused.get(),
+                    true => !fault.is_some_and(Condition::is_paused),
                     false => !context.connections.health().is_paused(it),
                 }),
         };

@@ -12,9 +12,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::task::AbortHandle;
 
-/// How long a step of a write may take before the member counts as stalled: many times what the slowest disks need, and
-/// well before the first caller gives up.
-const STALLED_AFTER: Duration = Duration::from_secs(2);
+const STALLED_AFTER: Duration = Duration::from_millis(rusd_proto::quorum::STALLED_AFTER_MS);
 /// How often somebody looks whether there is something to write to the log of the server.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -114,7 +112,7 @@ impl Stalls {
     }
 
     /// What stands still, if anything does, and for how long writes have been waiting.
-    pub fn stall(&self) -> Option<Stall> {
+    pub(crate) fn stall(&self) -> Option<Stall> {
         self.watched.stall()
     }
 

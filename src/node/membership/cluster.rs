@@ -70,9 +70,11 @@ impl Cluster {
             leader: status.raft.leader().map_or(0, |it| it.0),
             committed: status.raft.committed().0,
             applied,
-            is_sound: self.context.stalls.stall().is_none()
-                && !status.stopping.get()
-                && !published.has_alarm_of(*own, pb::AlarmType::Corrupt),
+            synced: Some(status.raft.synced.through().0),
+            is_sound: status.condition.get().may_lead(),
+            conditions: (published.members.iter())
+                .map(|it| (it.id, self.context.condition(MemberId(it.id))))
+                .collect(),
             members: published.members.iter().map(member_of).collect(),
             removed: published.removed.iter().map(|it| it.0).collect(),
             connected: connected.keys().map(|it| it.0).collect(),

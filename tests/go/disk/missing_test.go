@@ -110,6 +110,36 @@ func TestABusyMemberLeavesAReplacedDirectoryAlone(t *testing.T) {
 	}
 }
 
+// TestAMemberWithoutFilesCountsForNoQuorum tries each change that would need that member, and then removes it.
+func TestAMemberWithoutFilesCountsForNoQuorum(t *testing.T) {
+	kind := h.Options{Bin: h.SubjectBin()}
+	c := h.Need(h.StartCluster([]h.Options{kind, kind, kind}, "--election-timeout=3000"))(t)
+	t.Cleanup(c.Close)
+	first, unfit, third := c.Members[0], c.Members[1], c.Members[2]
+	h.Check(t, c.Lead(first))
+	cluster := pb.NewClusterClient(first.Conn)
+	// The URL is taken, so an addition that passes the check of the quorum still changes nothing.
+	awaitRefusal := func(text string) {
+		t.Helper()
+		h.Check(t, h.Until(h.Patience, func() error {
+			_, err := cluster.MemberAdd(t.Context(), &pb.MemberAddRequest{PeerURLs: []string{third.PeerURL}})
+			if err == nil || !strings.Contains(err.Error(), text) {
+				return fmt.Errorf("the addition gets %v, and not %q", err, text)
+			}
+			return nil
+		}))
+	}
+	awaitRefusal("Peer URLs already exists")
+	h.Check(t, os.Rename(unfit.DataDir(), unfit.DataDir()+".old"))
+	awaitMissing(t, unfit.Server, true)
+	awaitRefusal("unhealthy cluster")
+	says(t, failure(cluster.MemberRemove(t.Context(), &pb.MemberRemoveRequest{ID: third.ID})), "unhealthy cluster")
+	h.Check(t, first.ChangeMembers(func(ctx context.Context, cluster pb.ClusterClient) error {
+		return failure(cluster.MemberRemove(ctx, &pb.MemberRemoveRequest{ID: unfit.ID}))
+	}))
+	put(t, first, "after", h.Patience)
+}
+
 // TestAClusterWithoutFilesSavesEveryWrite moves the leader's directory first, so that it misses later writes.
 func TestAClusterWithoutFilesSavesEveryWrite(t *testing.T) {
 	key := filepath.Join(t.TempDir(), "key")

@@ -5,6 +5,7 @@ use rusd_leadership::priority::{self, PriorityConfig};
 use rusd_messages::cells::peer_health::Reports;
 use rusd_messages::health::Report;
 use rusd_messages::{MemberId, MemberStatus};
+use rusd_proto::quorum::Condition;
 
 /// The leadership actor ticks at least at each multiple of this time.
 const ROUND_MS: u64 = 1_000;
@@ -29,7 +30,7 @@ impl Monitor {
     pub fn hear(&mut self, from: MemberId, report: Report, now_ms: u64) -> bool {
         let before = self.reports.get(&from);
         let is_news = before
-            .is_none_or(|(at_ms, it)| it.condition != report.condition || now_ms > at_ms + GAP_MS);
+            .is_none_or(|(at_ms, it)| it.summary != report.summary || now_ms > at_ms + GAP_MS);
         self.reports.insert(from, (now_ms, report));
         is_news
     }
@@ -39,9 +40,9 @@ impl Monitor {
         self.reports.retain(|id, _| facts.reporting.contains(id));
         facts.reports = self.reports.clone();
         (facts.syncs, facts.writing_since_ms) = (status.log.syncs.get(), status.raft.writing.get());
-        facts.is_paused = status.disk.appends_paused.get();
-        facts.is_short = facts.is_paused;
-        facts.is_overrun = status.raft.overrun.get();
+        let stopping = facts.raft.is_stopping.then_some(Condition::Stopping);
+        facts.condition = status.log_fault().or(stopping).unwrap_or_default();
+        facts.is_short = facts.condition.is_paused();
         facts.is_outpaced = status.raft.outpaced.get();
         let effects = self.core.tick(now_ms, facts);
         let round_ms = (now_ms + 1).next_multiple_of(ROUND_MS);

@@ -53,7 +53,7 @@ impl Autopilot {
                     .or_else(|| self.assign(view, intent, seat, it))
             })
         });
-        step.filter(|_| self.is_safe(view.voters()))
+        step.filter(|_| self.can_commit(view))
     }
 
     /// One learner at a time, and only after the previous holder of its name is gone.

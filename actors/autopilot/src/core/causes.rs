@@ -1,6 +1,7 @@
 //! Why a process has no leader. A forced recovery is named only when a majority has answered without its data.
 
-use super::{Answer, Autopilot, Member, Report, State, View, names, quorum};
+use super::{Answer, Autopilot, Member, Report, State, View, names};
+use rusd_proto::quorum::majority;
 
 const RUNBOOK: &str = "A majority has started without usable data: check that their volumes are mounted. If those are \
                        lost for good, follow \"Recovering from quorum loss\" in docs/runbooks.md";
@@ -23,7 +24,7 @@ impl Autopilot {
         let possible = voters
             .iter()
             .filter(|it| !self.peers.at(it.1).is_some_and(lacks_data));
-        if possible.count() < quorum(voters.len()) {
+        if possible.count() < majority(voters.len()) {
             return RUNBOOK.to_owned();
         }
         let cause = |(name, urls): &(&String, &Vec<String>)| match self.peers.answer_at(urls)? {

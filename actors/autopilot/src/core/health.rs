@@ -2,6 +2,7 @@
 
 use super::peers::Peers;
 use super::{Member, Report, State, View};
+use rusd_proto::quorum::Condition;
 use std::collections::{BTreeMap, VecDeque};
 
 /// In election timeouts: how far a healthy member may lag, and how long a learner must be healthy for its promotion.
@@ -14,6 +15,8 @@ struct Seen {
     /// When it last ran Raft at its recorded URLs.
     reached_ms: u64,
     healthy_since_ms: Option<u64>,
+    /// [`View::synced`] in its last response.
+    synced: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +64,7 @@ impl Health {
                 heard_ms: now_ms,
                 reached_ms: now_ms,
                 healthy_since_ms: None,
+                synced: None,
             };
             let seen = self.members.entry(member.id).or_insert(new);
             let is_own = |it: &&Report| speaks_for(it, member, view.cluster);
@@ -83,8 +87,10 @@ impl Health {
             };
             let follows =
                 |it: &View| it.is_sound && it.leader == view.leader && it.applied >= floor;
-            let is_healthy =
-                member.has_started && view.reaches(member.id) && theirs.is_some_and(follows);
+            let is_healthy = member.has_started
+                && view.condition(member.id).may_lead()
+                && theirs.is_some_and(follows);
+            seen.synced = theirs.and_then(|it| it.synced);
             seen.healthy_since_ms = is_healthy.then(|| seen.healthy_since_ms.unwrap_or(now_ms));
         }
     }
@@ -116,6 +122,23 @@ impl Health {
         self.members
             .get(&id)
             .is_some_and(|it| it.healthy_since_ms.is_some())
+    }
+
+    /// The conditions with which these members count for a quorum. No change is urgent, so it waits for a member that
+    /// lags or has not responded.
+    pub(super) fn conditions<'a>(
+        &self,
+        view: &View,
+        members: impl Iterator<Item = &'a Member> + Clone,
+    ) -> impl Iterator<Item = Condition> + Clone {
+        members.map(|it| match self.members.get(&it.id) {
+            Some(seen) if seen.healthy_since_ms.is_some() => match seen.synced {
+                // In an idle cluster, a disk that hangs shows only seconds after the write of the intent.
+                Some(synced) if synced < self.intent.1 => Condition::Stalled,
+                _ => view.condition(it.id),
+            },
+            _ => Condition::Unreachable,
+        })
     }
 
     pub(super) fn is_stable(&self, id: u64) -> bool {

@@ -1,7 +1,8 @@
 //! The leader's next change. The intent changes first and the membership follows it, so that a new leader can finish
 //! any replacement or resize.
 
-use super::{Autopilot, Decision, Member, Report, Step, Task, View, draw, quorum};
+use super::{Autopilot, Decision, Member, Report, Step, Task, View, draw};
+use rusd_proto::quorum::{self, Commits, Condition};
 use rusd_proto::rusdpb::{MembershipIntent, MembershipSeat};
 use std::cmp::Reverse;
 
@@ -73,13 +74,9 @@ impl Autopilot {
         Some((task, Some(decision)))
     }
 
-    /// Whether these voters have a healthy quorum.
-    pub(super) fn is_safe<'a>(&self, voters: impl Iterator<Item = &'a Member> + Clone) -> bool {
-        voters
-            .clone()
-            .filter(|it| self.health.is_healthy(it.id))
-            .count()
-            >= quorum(voters.count())
+    /// Whether the voters can commit a change that leaves them as they are.
+    pub(super) fn can_commit(&self, view: &View) -> bool {
+        quorum::commits(self.health.conditions(view, view.voters())) > Commits::Nothing
     }
 
     /// Creates the intent. A member loses it while it runs etcd, so this also repeats it.
@@ -140,7 +137,7 @@ impl Autopilot {
             format!("manage the members {}", super::names(named)),
             "all have --auto-membership",
         );
-        self.is_safe(view.voters())
+        self.can_commit(view)
             .then_some((Task::Intend(intent), decision))
     }
 
@@ -165,10 +162,19 @@ impl Autopilot {
     fn remove(&self, view: &View, intent: &MembershipIntent) -> Option<(Task, Decision)> {
         let leaving = intent.leaving.iter().rev().filter_map(|id| view.get(*id));
         let leaving = leaving.filter(|it| !self.awaits_successor(view, intent, it));
-        let member = leaving.min_by_key(|it| !it.is_learner && self.health.is_healthy(it.id))?;
+        // No quorum depends on a learner.
+        let condition = |it: &Member| match it.is_learner {
+            true => Condition::Unreachable,
+            false => view.condition(it.id),
+        };
+        let member =
+            leaving.min_by_key(|it| condition(it).is_fit() && self.health.is_healthy(it.id))?;
         let is_replaced = intent.seats.iter().any(|it| it.name == member.name);
         let others = view.voters().filter(|it| it.id != member.id);
-        if !self.is_safe(others.clone()) {
+        if !quorum::may_remove(
+            condition(member),
+            self.health.conditions(view, others.clone()),
+        ) {
             return None;
         }
         if view.is_leaving(view.member) {
@@ -229,9 +235,12 @@ impl Autopilot {
             .filter(|it| it.is_learner && !view.is_leaving(it.id));
         learners.find_map(|learner| {
             let (id, label, is_seated) = (learner.id, learner.label(), is_seated(intent, learner));
+            let voters = self.health.conditions(view, view.voters());
+            let added = self.health.conditions(view, [learner].into_iter()).next();
             if is_seated
                 && self.health.is_stable(id)
-                && self.is_safe(view.voters().chain([learner]))
+                && added.is_some_and(Condition::is_fit)
+                && quorum::may_add(voters, added)
             {
                 return Some((
                     Task::Promote(id),

@@ -229,10 +229,6 @@ fn draw(process: u64, previous: u64) -> u64 {
         .max(1)
 }
 
-fn quorum(voters: usize) -> usize {
-    voters / 2 + 1
-}
-
 fn names<'a>(members: impl IntoIterator<Item = &'a Member>) -> String {
     members
         .into_iter()

@@ -2,9 +2,10 @@
 
 use rusd_messages::MemberId;
 use rusd_proto::derived_ids;
+use rusd_proto::quorum::Condition;
 use rusd_proto::rusdpb::MembershipIntent;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// An entry of `--initial-cluster`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -129,8 +130,14 @@ pub struct View {
     pub committed: u64,
     /// The applied index.
     pub applied: u64,
-    /// False while the member stalls, stops or has a CORRUPT alarm.
+    /// The index through which applied entries are also synced. Release 2.0.0 sends none.
+    #[serde(default)]
+    pub synced: Option<u64>,
+    /// Whether the member's own condition lets it lead. Release 2.0.0 reads this, and sends it even with a paused log.
     pub is_sound: bool,
+    /// The condition of each member. They are not sent, because each member gets the health reports itself.
+    #[serde(skip)]
+    pub conditions: BTreeMap<u64, Condition>,
     /// As of the applied index.
     pub members: Vec<Member>,
     /// The IDs of former members.
@@ -158,6 +165,13 @@ impl View {
 
     pub(super) fn reaches(&self, id: u64) -> bool {
         id == self.member || self.connected.contains(&id)
+    }
+
+    pub(super) fn condition(&self, id: u64) -> Condition {
+        match self.reaches(id) {
+            true => self.conditions.get(&id).copied().unwrap_or_default(),
+            false => Condition::Unreachable,
+        }
     }
 
     /// The intended names. `member remove` drops a name at once, before the leader rewrites the intent.

@@ -1,7 +1,8 @@
 //! `rusdctl resize N`: the first N names of the list become the intended members.
 
 use super::leading::revised;
-use super::{Autopilot, Listed, View, names, quorum};
+use super::{Autopilot, Listed, View, names};
+use rusd_proto::quorum::{self, Condition};
 use rusd_proto::rusdpb::{MembershipIntent, MembershipSeat};
 use std::collections::BTreeSet;
 
@@ -20,21 +21,27 @@ pub enum Refusal {
 
 /// The voters that stay must be able to run the cluster.
 fn check_kept(view: &View, wanted: &[String], stays: impl Fn(u64) -> bool) -> Result<(), Refusal> {
-    let kept = view.voters().filter(|it| stays(it.id));
-    let (up, down): (Vec<_>, Vec<_>) = kept.partition(|it| view.reaches(it.id));
-    if up.is_empty() && down.is_empty() {
+    let (kept, leaving): (Vec<_>, Vec<_>) = view.voters().partition(|it| stays(it.id));
+    if kept.is_empty() {
         let (wanted, voters) = (wanted.join(", "), names(view.voters()));
         return Err(Refusal::Invalid(format!(
             "the list {wanted} keeps none of the voters {voters}: keep at least one"
         )));
     }
-    if up.len() < quorum(up.len() + down.len()) {
-        let down = names(down);
-        return Err(Refusal::NotNow(format!(
-            "the remaining members would have no quorum: start {down}"
-        )));
+    let best = leaving.iter().map(|it| view.condition(it.id)).min();
+    let rest = kept.iter().map(|it| view.condition(it.id));
+    if quorum::may_remove(best.unwrap_or(Condition::Unreachable), rest) {
+        return Ok(());
     }
-    Ok(())
+    let remedies = kept.iter().filter_map(|it| match view.condition(it.id) {
+        Condition::Fit => None,
+        Condition::Unreachable => Some(format!("start {}", it.label())),
+        fault => Some(format!("repair {}, which {}", it.label(), fault.describe())),
+    });
+    Err(Refusal::NotNow(format!(
+        "the remaining members would have no quorum: {}",
+        Vec::from_iter(remedies).join("; ")
+    )))
 }
 
 impl Autopilot {

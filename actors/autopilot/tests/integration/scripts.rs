@@ -7,12 +7,15 @@
 //!   hex. With `sees=VOTERS` it leads a cluster of its own, which `elsewhere=yes` puts at other URLs. `token=` is its
 //!   cluster token.
 //! - `cluster VOTERS leader=N [learners=] [removed=] [old=] [unmanaged]` sets the replicated state. Lists are `1/2`.
+//! - `condition N fit|short|paused` sets what member N's health reports say. Its own view stays sound, as in release
+//!   2.0.0. `commit` advances the log, which a peer with `synced=INDEX` has synced only that far.
 //! - `archive empty|unreadable|INDEX`, `damaged`, `resize N [NAMES]`, `successors LIST`.
 //! - `wait SECONDS` lets time pass. Tasks succeed at once, but the first one after `fail ERROR` fails.
 
 use goldenscript::{Command, Context};
 use rusd_autopilot::*;
 use rusd_kit::Args;
+use rusd_proto::quorum::Condition;
 use rusd_proto::rusdpb::{MembershipIntent, MembershipSeat};
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
@@ -99,6 +102,7 @@ fn cluster(args: &Args) -> View {
 fn view_of(member: u64, args: &Args, shared: &View) -> View {
     let mut view = View {
         member,
+        synced: args.text("synced").map(|it| it.parse().unwrap()),
         ..shared.clone()
     };
     if let Some(voters) = args.text("sees") {
@@ -321,6 +325,18 @@ impl goldenscript::Runner for Runner {
             ("new", _) => self.start(&args),
             ("peer", _) => drop(self.peers.insert(args.number(0), command.clone())),
             ("cluster", _) => self.cluster = cluster(&args),
+            ("condition", _) => {
+                let condition = match args.word(1) {
+                    "short" => Condition::ShortOfSpace,
+                    "paused" => Condition::MissingFiles,
+                    _ => Condition::Fit,
+                };
+                self.cluster.conditions.insert(args.number(0), condition);
+            }
+            ("commit", _) => {
+                self.cluster.committed += 1;
+                self.cluster.applied += 1;
+            }
             ("archive", "empty") => self.archive = Some(Listing::Empty),
             ("archive", "unreadable") => {
                 self.archive = Some(Listing::Unreadable("denied".to_owned()))
@@ -361,5 +377,5 @@ impl goldenscript::Runner for Runner {
 }
 
 rusd_kit::run_dir!("tests/scripts", Runner::default(), [
-    archive bootstrap copies doubted_callers replacement resize unusable_data
+    archive bootstrap conditions copies doubted_callers replacement resize unusable_data
 ]);

@@ -45,7 +45,7 @@ impl Health {
             .followers(leader)
             .filter(|id| {
                 self.report_of(*id)
-                    .is_none_or(|it| !it.condition.is_short && !it.condition.is_paused)
+                    .is_none_or(|it| !it.summary.is_short && !it.summary.is_paused)
             })
             .map(|id| self.round_trip_ms(leader, id) + wait_ms(id) + sync_ms(id))
             .chain([sync_ms(leader)])
@@ -70,8 +70,7 @@ impl Health {
 
     /// The other voters with which `leader` has a link. Two members without reports are assumed to have one.
     pub(super) fn followers(&self, leader: MemberId) -> impl Iterator<Item = MemberId> {
-        let lists =
-            |from, to: MemberId| Some(self.report_of(from)?.condition.linked.contains(&to.0));
+        let lists = |from, to: MemberId| Some(self.report_of(from)?.summary.linked.contains(&to.0));
         self.facts.voters.iter().copied().filter(move |id| {
             let is_linked = lists(leader, *id).or_else(|| lists(*id, leader));
             *id != leader && is_linked.unwrap_or_else(|| self.links.works(*id))

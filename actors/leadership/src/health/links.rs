@@ -34,15 +34,15 @@ impl Links {
             let rounds = before.get(id).copied().unwrap_or(0);
             (*id, rounds.saturating_add(ends_round.into()))
         };
-        let conditions = || facts.reports.iter().map(|(id, it)| (id, &it.1.condition));
-        self.working = conditions()
+        let summaries = || facts.reports.iter().map(|(id, it)| (id, &it.1.summary));
+        self.working = summaries()
             .filter(|it| it.1.hears.contains(&own.0))
             .map(|it| aged(&self.working, it.0))
             // Only one direction of these is known, so they never become steady.
             .chain(facts.legacy.iter().map(|id| (*id, 0)))
             .collect();
         let is_missing = |id: &&MemberId| {
-            **id != own && !self.works(**id) && conditions().any(|it| it.1.steady.contains(&id.0))
+            **id != own && !self.works(**id) && summaries().any(|it| it.1.steady.contains(&id.0))
         };
         let missing = facts.voters.iter().filter(is_missing);
         self.missing = missing.map(|id| aged(&self.missing, id)).collect();

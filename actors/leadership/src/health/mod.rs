@@ -29,7 +29,8 @@ pub(crate) use placement::Reason;
 use crate::priority::{self, PriorityConfig};
 use rusd_messages::MemberId;
 use rusd_messages::cells::peer_health::Reports;
-use rusd_messages::health::Report;
+use rusd_messages::health::{Report, report_lifetime_ms};
+use rusd_proto::quorum::Condition;
 use std::collections::{BTreeMap, BTreeSet};
 use symptom::Symptom;
 
@@ -105,12 +106,8 @@ pub struct Facts {
     pub is_short: bool,
     /// The largest snapshot for which it has disk space and memory to spare.
     pub snapshot_room_bytes: u64,
-    /// Whether the log takes no entries, for lack of space or files.
-    pub is_paused: bool,
-    /// Whether its files were deleted, moved or replaced.
-    pub lacks_files: bool,
-    /// Whether its disk cannot keep up with the log.
-    pub is_overrun: bool,
+    /// Its most serious fault.
+    pub condition: Condition,
     /// Whether its write is stalled, while a quorum of the others syncs in time.
     pub is_outpaced: bool,
     /// Whether a shutdown asks for a handover now.
@@ -186,7 +183,7 @@ impl Health {
     /// Time has passed, or the facts have changed.
     pub fn tick(&mut self, now_ms: u64, mut facts: Facts) -> Effects {
         let (own, now_ms) = (self.config.member, self.now_ms.max(now_ms));
-        let silence_ms = self.config.interval_ms.max(ROUND_MS) * 5 / 2;
+        let silence_ms = report_lifetime_ms(self.config.interval_ms);
         facts.reports.retain(|_, it| now_ms <= it.0 + silence_ms);
         let ends_round = now_ms / ROUND_MS > self.now_ms / ROUND_MS;
         let has_new_peer = !facts.reporting.is_subset(&self.facts.reporting);
@@ -203,8 +200,7 @@ impl Health {
         self.delay.schedule(now_ms, &self.facts, has_writes);
         let report = self.report();
         let samples = has_writes && self.sent.sent_ms <= now_ms.checked_sub(SAMPLE_MS);
-        let is_due =
-            ends_round || has_new_peer || samples || report.condition != self.sent.condition;
+        let is_due = ends_round || has_new_peer || samples || report.summary != self.sent.summary;
         if is_due {
             self.sent = report;
         }
@@ -213,7 +209,7 @@ impl Health {
         }
         let transfer = self.place_leader();
         // The successor must know of the backoff when it begins to lead.
-        self.sent.condition.is_backing_off = self.placement.is_backing_off(now_ms);
+        self.sent.summary.is_backing_off = self.placement.is_backing_off(now_ms);
         Effects {
             report: (is_due || transfer.is_some()).then(|| self.report()),
             transfer,
@@ -238,11 +234,11 @@ impl Health {
             .checked_div(count)
             .max(running_ms.filter(|it| *it >= ROUND_MS / 2))
             // A disk that cannot keep up is as bad as one that hangs.
-            .max(facts.is_overrun.then_some(ROUND_MS));
+            .max((facts.condition == Condition::Overrun).then_some(ROUND_MS));
         // A starved process also waits to run during its syncs. Only a long one then says something about the disk.
         let is_starved = self.scheduling.is_worse_than(best(|it| it.delay_ms));
         // A write that waits for space or files says nothing either.
-        let may_wait = facts.is_short || facts.lacks_files;
+        let may_wait = facts.is_short || facts.condition.is_paused();
         let sync_ms = sync_ms.filter(|it| (!is_starved || *it > ROUND_MS) && !may_wait);
         self.disk.end_round(sync_ms, best(|it| it.sync_ms));
 
@@ -270,20 +266,20 @@ impl Health {
         report.round_trips_ms = self.trips.recent();
         report.queueing_ms = self.trips.queueing_ms;
         report.snapshot_room_bytes = facts.snapshot_room_bytes;
-        let serves = facts.raft.is_healthy && !facts.raft.is_stopping && !facts.is_overrun;
-        let condition = &mut report.condition;
-        condition.hears = facts.reports.keys().map(|it| it.0).collect();
-        condition.linked = self.links.working().map(|it| it.0).collect();
-        condition.steady = self.links.steady().map(|it| it.0).collect();
-        condition.is_short = facts.is_short;
-        condition.is_paused = facts.is_paused;
-        condition.is_slow = self.disk.holds() || self.scheduling.holds() || self.network.holds();
+        let serves = facts.raft.is_healthy && facts.condition.may_lead();
+        let summary = &mut report.summary;
+        summary.hears = facts.reports.keys().map(|it| it.0).collect();
+        summary.linked = self.links.working().map(|it| it.0).collect();
+        summary.steady = self.links.steady().map(|it| it.0).collect();
+        summary.is_short = facts.is_short;
+        summary.is_paused = facts.condition.is_paused();
+        summary.condition_number = Some(facts.condition.into());
+        summary.is_slow = self.disk.holds() || self.scheduling.holds() || self.network.holds();
         // A candidate must sync its vote before the transfer times out.
-        condition.can_lead =
-            serves && !self.facts.is_paused && report.sync_ms < Some(self.config.interval_ms);
-        condition.is_backing_off = self.placement.is_backing_off(self.now_ms);
-        condition.is_ready = serves && self.readiness.has_passed();
-        condition.priority = self.config.priority;
+        summary.can_lead = serves && report.sync_ms < Some(self.config.interval_ms);
+        summary.is_backing_off = self.placement.is_backing_off(self.now_ms);
+        summary.is_ready = serves && self.readiness.has_passed();
+        summary.priority = self.config.priority;
         report
     }
 
@@ -297,10 +293,15 @@ impl Health {
         }
     }
 
+    /// The condition that this member reports.
+    pub(crate) fn condition(&self) -> Condition {
+        self.facts.condition
+    }
+
     /// Whether this member is sick for a cause.
     pub(crate) fn has(&self, cause: Cause) -> bool {
         match cause {
-            Cause::MissingFiles => self.facts.lacks_files,
+            Cause::MissingFiles => self.facts.condition == Condition::MissingFiles,
             Cause::FullDisk => self.facts.is_short,
             Cause::BrokenLink => self.links.broken().next().is_some(),
             Cause::Starved => self.scheduling.holds(),
@@ -346,8 +347,8 @@ impl Health {
     pub(crate) fn peers_short(&self) -> BTreeMap<MemberId, bool> {
         let reports = self.facts.reports.iter();
         reports
-            .filter(|(_, (_, it))| it.condition.is_short || !it.condition.is_paused)
-            .map(|(id, it)| (*id, it.1.condition.is_short))
+            .filter(|(_, (_, it))| it.condition() != Condition::MissingFiles)
+            .map(|(id, it)| (*id, it.1.summary.is_short))
             .collect()
     }
 
@@ -355,7 +356,7 @@ impl Health {
     pub(crate) fn peers_room(&self) -> BTreeMap<MemberId, u64> {
         let reports = self.facts.reports.iter();
         reports
-            .filter(|(_, (_, it))| !it.condition.is_short && !it.condition.is_paused)
+            .filter(|(_, (_, it))| !it.summary.is_short && !it.summary.is_paused)
             .map(|(id, it)| (*id, it.1.snapshot_room_bytes))
             .collect()
     }

@@ -10,6 +10,7 @@ use crate::priority::{self, Priorities};
 use rusd_messages::health::Report;
 use rusd_messages::leadership::{Notice, NoticeKind};
 use rusd_messages::{Index, MemberId, Term};
+use rusd_proto::quorum::{self, Commits, Condition};
 use std::cmp::Reverse;
 
 /// The first and the longest backoff after a handover. Each is four times the one before.
@@ -173,7 +174,7 @@ impl Health {
 
     fn choose(&self, failed: Option<Attempt>) -> Option<Move> {
         let facts = &self.facts;
-        if facts.is_paused && facts.voters.len() > 1 {
+        if facts.condition.is_paused() && facts.voters.len() > 1 {
             // Without a quorum of the others, a new leader could not even confirm reads or renew leases.
             let appends = |id| id != self.config.member && !self.may_be_paused(id);
             let is_needed = !(self.links.working()).any(|id| {
@@ -183,14 +184,15 @@ impl Health {
                 return None;
             }
             // It appends nothing, so it cannot wait for a successor or for a second transfer.
-            let reason = Reason::Sick(match facts.lacks_files {
-                true => Cause::MissingFiles,
-                false => Cause::FullDisk,
+            let reason = Reason::Sick(match facts.condition {
+                Condition::MissingFiles => Cause::MissingFiles,
+                _ => Cause::FullDisk,
             });
             let target = self.successor(reason, None).filter(|_| failed.is_none());
             return Some(self.move_to(target, reason));
         }
-        let is_stalled = facts.is_outpaced || facts.is_overrun || self.is_stuck();
+        let is_stalled =
+            facts.is_outpaced || facts.condition == Condition::Overrun || self.is_stuck();
         // These faults can keep each successor from catching up before the transfer times out.
         let hinders = |it: &Attempt| match it.reason {
             Reason::StalledDisk => is_stalled,
@@ -261,21 +263,22 @@ impl Health {
         let fastest = candidates.iter().filter_map(|it| it.1).min();
         candidates.sort_by_cached_key(|(id, estimate)| {
             let report = self.facts.report(*id);
-            let condition = report.map(|it| &it.condition);
+            let summary = report.map(|it| &it.summary);
             (
                 self.is_able(*id),
-                condition.is_none_or(|it| !it.is_short),
+                quorum::commits([self.condition_of(*id)]),
+                summary.is_none_or(|it| !it.is_short),
                 failed.is_none_or(|it| it.target != Some(*id)),
                 self.followers(*id).count(),
                 // Only a priority that would move leadership there anyway.
-                condition
-                    .filter(|_| self.is_fit(*id))
+                summary
+                    .filter(|_| self.is_flawless(*id))
                     .map_or(0, |it| it.priority),
                 fastest
                     .zip(*estimate)
                     .is_some_and(|(best, it)| !best.clearly_beats(it)),
                 report.is_none_or(|it| !self.is_slower(it)),
-                condition.map(|it| it.priority),
+                summary.map(|it| it.priority),
                 estimate.map(Reverse),
             )
         });
@@ -288,12 +291,12 @@ impl Health {
         let can_take_over =
             || self.is_able(id) && self.has_quorum(id, |it| self.is_timely_peer(it));
         match (reason, report) {
-            (Reason::Shutdown, _) => self.facts.is_connected(id),
+            (Reason::Shutdown, _) => facts.is_connected(id) && !self.condition_of(id).is_paused(),
             // This leader has no fault, so its own vote counts. Two voters could not follow priorities otherwise.
             (Reason::Priority, _) => {
                 let sync_ms = report.and_then(|it| it.sync_ms);
                 sync_ms.is_none_or(|it| it <= self.config.interval_ms / TRANSFER_SYNCS)
-                    && self.is_fit(id)
+                    && self.is_flawless(id)
                     && self.has_quorum(id, |it| self.is_timely(it))
             }
             // A slow quorum is better than a leader that commits nothing.
@@ -302,26 +305,29 @@ impl Health {
                     self.report_of(it)
                         .is_none_or(|it| it.sync_ms < Some(self.write_age_ms() / 2))
                 };
-                self.links.works(id) && syncs(id) && self.has_quorum(id, syncs)
+                self.links.works(id)
+                    && !self.condition_of(id).is_paused()
+                    && syncs(id)
+                    && self.has_quorum(id, syncs)
             }
             (Reason::StalledDisk | Reason::Sick(Cause::MissingFiles), _) => can_take_over(),
-            (_, None) => facts.is_paused && can_take_over(),
+            (_, None) => facts.condition.is_paused() && can_take_over(),
             (Reason::Sick(Cause::FullDisk), Some(report)) => {
-                !report.condition.is_short && can_take_over()
+                !report.summary.is_short && can_take_over()
             }
             (Reason::Sick(Cause::BrokenLink), Some(report)) => {
                 self.has_space_and_links(id, report)
                     && self
                         .links
                         .broken()
-                        .any(|it| report.condition.steady.contains(&it.0))
+                        .any(|it| report.summary.steady.contains(&it.0))
                     && can_take_over()
             }
             (Reason::Sick(_), Some(report)) => {
                 self.gain_ms(id, report).is_some() && can_take_over()
             }
             (Reason::Distance, Some(report)) => {
-                report.condition.priority >= self.config.priority
+                report.summary.priority >= self.config.priority
                     && self.gain_ms(id, report) >= Some(DISTANCE_MS)
                     && can_take_over()
             }
@@ -333,12 +339,12 @@ impl Health {
         let (own, theirs) = (self.estimate(self.config.member)?, self.estimate(id)?);
         // A disk without recent syncs counts as fast, so that must not be the gain.
         let is_measured =
-            report.sync_ms.is_some() || !report.condition.is_slow && self.sent.sync_ms.is_none();
+            report.sync_ms.is_some() || !report.summary.is_slow && self.sent.sync_ms.is_none();
         let is_clear = theirs.clearly_beats(own)
             && is_measured
             && self.knows_round_trips()
             && self.has_space_and_links(id, report)
-            && !report.condition.is_backing_off;
+            && !report.summary.is_backing_off;
         is_clear.then(|| own.quorum_ms.saturating_sub(theirs.quorum_ms))
     }
 
@@ -352,7 +358,7 @@ impl Health {
 
     /// Whether nothing shows that a voter has paused its log, or would take an election timeout to sync its vote.
     fn is_timely(&self, id: MemberId) -> bool {
-        self.report_of(id).is_none_or(|it| it.condition.can_lead)
+        self.report_of(id).is_none_or(|it| it.summary.can_lead)
     }
 
     /// A member that the quorum needs resumes its log, unless it has no space at all.
@@ -360,16 +366,30 @@ impl Health {
         !self.is_timely(id)
             && self
                 .report_of(id)
-                .is_some_and(|it| it.condition.is_short || it.condition.is_paused)
+                .is_some_and(|it| it.summary.is_short || it.summary.is_paused)
     }
 
     fn is_timely_peer(&self, id: MemberId) -> bool {
         id != self.config.member && self.is_timely(id)
     }
 
-    /// Whether `leader` and those of its followers that `count` are a quorum.
+    /// A member without a report is fit, as far as its condition goes. The callers judge its links.
+    fn condition_of(&self, id: MemberId) -> Condition {
+        self.report_of(id).map_or(Condition::Fit, Report::condition)
+    }
+
+    /// Whether `leader` can commit with those of its followers that `count`. Only `count` judges their speed, because a
+    /// slow quorum may be the best one.
     fn has_quorum(&self, leader: MemberId, count: impl Fn(MemberId) -> bool) -> bool {
-        self.followers(leader).filter(|it| count(*it)).count() >= self.facts.voters.len() / 2
+        let counted = self.followers(leader).filter(|it| count(*it));
+        let conditions = counted
+            .chain([leader])
+            .map(|id| match self.condition_of(id) {
+                Condition::Stalled | Condition::Overrun => Condition::Fit,
+                condition => condition,
+            });
+        let voters = conditions.chain(std::iter::repeat(Condition::Unreachable));
+        quorum::commits(voters.take(self.facts.voters.len())) > Commits::Nothing
     }
 
     /// Whether a peer is no worse than this member in both.
@@ -378,22 +398,23 @@ impl Health {
             .links
             .working()
             .filter(|it| self.facts.voters.contains(it));
-        (self.facts.is_short || !report.condition.is_short)
-            && reached.all(|it| it == id || report.condition.linked.contains(&it.0))
+        (self.facts.is_short || !report.summary.is_short)
+            && reached.all(|it| it == id || report.summary.linked.contains(&it.0))
     }
 
     /// Whether a peer is slow, may be about to find that out, or was sick when it led.
     fn is_slower(&self, report: &Report) -> bool {
-        report.condition.is_slow
-            || report.condition.is_backing_off
+        report.summary.is_slow
+            || report.summary.is_backing_off
             || self.disk.is_better_than(report.sync_ms)
             || self.scheduling.is_better_than(report.delay_ms)
     }
 
     /// Whether nothing is known against a peer as the leader.
-    fn is_fit(&self, id: MemberId) -> bool {
+    fn is_flawless(&self, id: MemberId) -> bool {
         let report = self.facts.report(id);
         self.links.works(id)
+            && self.condition_of(id).may_lead()
             && report.is_none_or(|it| self.has_space_and_links(id, it) && !self.is_slower(it))
     }
 }

@@ -34,11 +34,11 @@ impl Readiness {
         let report = leader.and_then(|it| facts.report(it));
         let is_exempt = self.joined_ms.is_some_and(|it| now_ms >= it + WAIT_MS_MAX)
             || leader.is_some_and(|it| it == own || facts.legacy.contains(&it))
-            || report.is_some() && !facts.voter_reports().any(|it| it.1.condition.is_ready);
+            || report.is_some() && !facts.voter_reports().any(|it| it.1.summary.is_ready);
         let is_needed = |id: MemberId| match (leader, report) {
             (None, _) => true,
             (Some(leader), _) if leader == id => true,
-            (_, report) => report.is_some_and(|it| it.condition.linked.contains(&id.0)),
+            (_, report) => report.is_some_and(|it| it.summary.linked.contains(&id.0)),
         };
         let others = facts.voters.iter().copied().filter(|id| *id != own);
         self.awaited = others

@@ -3,6 +3,7 @@
 
 use super::peer_health::PeerHealth;
 use crate::MemberId;
+use rusd_proto::quorum::Condition;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{OnceLock, PoisonError, RwLock};
@@ -85,6 +86,15 @@ impl Connections {
         &self.3
     }
 
+    /// The condition of a peer, as far as this member knows it. A peer that only calls can send no report.
+    pub fn condition(&self, peer: MemberId, now_ms: u64, election_ms: u64) -> Condition {
+        match self.is_etcd(peer) {
+            Some(false) => self.health().condition(peer, now_ms, election_ms),
+            None if !self.health().is_caller(peer, now_ms) => Condition::Unreachable,
+            _ => Condition::Fit,
+        }
+    }
+
     /// The connection with a member, if there is one.
     pub fn get(&self, member: MemberId) -> Option<Connection> {
         let all = self.0.read().unwrap_or_else(PoisonError::into_inner);
@@ -128,5 +138,35 @@ mod tests {
         connections.set(MemberId(2), Some(etcd));
         connections.set(MemberId(2), None);
         assert_eq!(woken.0.load(Ordering::Relaxed), 2);
+    }
+
+    #[test]
+    fn a_connected_peer_is_fit_until_it_reports_a_fault_or_falls_silent() {
+        let (connections, peer) = (Connections::default(), MemberId(2));
+        let connect = |is_etcd| {
+            let connection = Connection {
+                since_ms: 0,
+                version: "3.6.5".to_owned(),
+                is_etcd,
+            };
+            connections.set(peer, Some(connection));
+        };
+        let at = |now_ms| connections.condition(peer, now_ms, 1_000);
+        assert_eq!(at(0), Condition::Unreachable);
+        connections.health().note_caller(peer, 0);
+        assert_eq!(at(0), Condition::Fit);
+
+        connect(false);
+        assert_eq!(at(0), Condition::Fit);
+        let mut report = crate::health::Report::default();
+        report.summary.is_paused = true;
+        let message = report.envelope(peer, MemberId(1));
+        connections
+            .health()
+            .receive(&message, crate::Clock::showing(10_000));
+        assert_eq!(at(12_500), Condition::MissingFiles);
+        assert_eq!(at(3_600_000), Condition::Unreachable);
+        connect(true);
+        assert_eq!(at(3_600_000), Condition::Fit);
     }
 }

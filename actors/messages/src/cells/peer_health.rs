@@ -1,7 +1,8 @@
 //! The health reports of the peers. Writer: the transport.
 
-use crate::health::Report;
+use crate::health::{Report, report_lifetime_ms};
 use crate::{Clock, MemberId};
+use rusd_proto::quorum::Condition;
 use rusd_proto::raftpb::Message;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
@@ -30,7 +31,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl PeerHealth {
-    /// Wakes `reader` when a peer's connection or condition changes. Other reports wait until they are read.
+    /// Wakes `reader` when a peer's connection or summary changes. Other reports wait until they are read.
     pub fn wake_on_change(&self, reader: Waker) {
         self.reader.get_or_init(|| reader);
     }
@@ -40,9 +41,9 @@ impl PeerHealth {
         let Some(report) = Report::of(message) else {
             return false;
         };
-        let (now_ms, condition) = (clock.now_ms(), report.condition.clone());
+        let (now_ms, summary) = (clock.now_ms(), report.summary.clone());
         let before = locked(&self.reports).insert(MemberId(message.from), (now_ms, report));
-        if before.is_none_or(|(at_ms, it)| it.condition != condition || now_ms > at_ms + GAP_MS) {
+        if before.is_none_or(|(at_ms, it)| it.summary != summary || now_ms > at_ms + GAP_MS) {
             self.wake();
         }
         true
@@ -64,7 +65,18 @@ impl PeerHealth {
 
     /// Whether the newest report of a peer says that its log is paused.
     pub fn is_paused(&self, peer: MemberId) -> bool {
-        (locked(&self.reports).get(&peer)).is_some_and(|it| it.1.condition.is_paused)
+        (locked(&self.reports).get(&peer)).is_some_and(|it| it.1.condition().is_paused())
+    }
+
+    /// What the newest report of a connected peer says. etcd sends none, and a new connection has none yet.
+    pub(super) fn condition(&self, peer: MemberId, now_ms: u64, election_ms: u64) -> Condition {
+        match locked(&self.reports).get(&peer) {
+            None => Condition::Fit,
+            Some((at_ms, _)) if now_ms > at_ms + report_lifetime_ms(election_ms) => {
+                Condition::Unreachable
+            }
+            Some((_, report)) => report.condition(),
+        }
     }
 
     pub(super) fn wake(&self) {

@@ -7,6 +7,7 @@ use super::raft_status::RaftStatus;
 use super::writer::{Flag, Value, Writer, setters};
 use crate::leadership::LeaderMove;
 use crate::{Index, MemberId};
+use rusd_proto::quorum::Condition;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -24,6 +25,8 @@ pub struct MemberStatus {
     pub apply_load: Arc<ApplyLoad>,
     /// Writer: the leadership actor.
     pub peers: Arc<PeerStatus>,
+    /// This member's condition, which its health reports also carry. Writer: the leadership actor.
+    pub condition: Arc<Value<Condition>>,
     /// The entry after which the backup needs the log, if there is a backup. Writer: the backup.
     /// It is no message, because the first hold must precede Raft's next truncation.
     pub log_hold: Arc<Value<Option<Index>>>,
@@ -42,9 +45,18 @@ pub struct MemberStatus {
 }
 
 impl MemberStatus {
-    /// Whether this member follows the cluster's log, as requests and watches need.
-    pub fn can_serve(&self) -> bool {
-        !self.disk.appends_paused.get() && !self.raft.overrun.get()
+    /// The part of the condition that says why this member cannot follow the cluster's log, as requests and watches
+    /// need. Requests read it here, because they cannot wait for the leadership actor to publish it.
+    pub fn log_fault(&self) -> Option<Condition> {
+        // The cause is set before the pause and cleared after it, so one of the two reads sees it.
+        let lacked_files = self.disk.lacks_files.get();
+        if !self.disk.appends_paused.get() {
+            self.raft.overrun.get().then_some(Condition::Overrun)
+        } else if lacked_files || self.disk.lacks_files.get() {
+            Some(Condition::MissingFiles)
+        } else {
+            Some(Condition::FullDisk)
+        }
     }
 }
 

@@ -38,6 +38,11 @@ impl SyncedLog {
         }
     }
 
+    /// The index through which applied entries are synced.
+    pub fn through(&self) -> Index {
+        Index(self.through.load(SeqCst))
+    }
+
     /// Whether this applied entry is synced.
     pub fn covers(&self, index: Index) -> bool {
         self.through.load(SeqCst) >= index.0

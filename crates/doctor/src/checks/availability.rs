@@ -3,6 +3,7 @@
 use super::{Findings, Groups, Observed, names, sickness};
 use crate::observed::{Member, Observer};
 use crate::report::{Finding, Level};
+use rusd_proto::quorum::{Commits, Condition, commits};
 
 /// A learner that is further behind the leader is reported.
 const LEARNER_LAG_MAX: u64 = 5000;
@@ -98,8 +99,16 @@ const SAVE_FIRST: &str = "Move the missing files back, if they still exist. Othe
 
 /// Whether acknowledged writes may exist only in files that a restart would lose.
 fn must_be_saved(cluster: &Observed<'_>) -> bool {
-    cluster.members.iter().any(Member::lacks_files)
-        && cluster.voters().filter(|it| it.is_healthy()).count() < cluster.quorum()
+    cluster.members.iter().any(Member::lacks_files) && !can_commit(cluster, |_| true)
+}
+
+/// Whether the voters can commit while the members for which `stays` is false are down.
+fn can_commit(cluster: &Observed<'_>, stays: impl Fn(&Member) -> bool) -> bool {
+    let condition = |it: &Member| match stays(it) {
+        true => it.condition(),
+        false => Condition::Unreachable,
+    };
+    commits(cluster.voters().map(condition)) == Commits::Writes
 }
 
 pub fn health(cluster: &Observed<'_>, found: &mut Findings) {
@@ -253,12 +262,15 @@ pub fn quorum(cluster: &Observed<'_>, found: &mut Findings) {
 /// Whether the member can be restarted now, and why. An unreachable member may still be voting, so it gets the same
 /// test as the others: the remaining voters must be able to elect a leader.
 pub fn restart(cluster: &Observed<'_>, member: &Member, findings: &[Finding]) -> (bool, String) {
-    let is_other = |it: &&Member| it.is_healthy() && it.listed.id != member.listed.id;
-    let others: Vec<&Member> = cluster.voters().filter(is_other).collect();
+    let is_other = |it: &Member| it.listed.id != member.listed.id;
+    let others = cluster
+        .voters()
+        .filter(|it| is_other(it) && it.is_healthy());
+    let others: Vec<&Member> = others.collect();
     let (remaining, quorum) = (others.len(), cluster.quorum());
     let can_lead = |candidate: &&Member| {
         let is_linked = |it: &Member| super::one_sided::carries_raft(cluster, it, candidate);
-        others.iter().filter(|it| is_linked(it)).count() >= quorum
+        can_commit(cluster, |it| is_other(it) && is_linked(it))
     };
     let has = |level, check| {
         findings
@@ -273,15 +285,16 @@ pub fn restart(cluster: &Observed<'_>, member: &Member, findings: &[Finding]) ->
     let unknown = names(
         cluster
             .voters()
-            .filter(|it| cluster.is_unknown(it) && it.listed.id != member.listed.id),
+            .filter(|it| cluster.is_unknown(it) && is_other(it)),
     );
-    let (sick, well): (Vec<&Member>, Vec<_>) =
-        others.iter().partition(|it| sickness::hinders_writes(it));
-    if remaining < quorum && !unknown.is_empty() {
+    let sick = (others.iter().copied()).filter(|it| sickness::hinders_writes(it));
+    let needs_sick = !can_commit(cluster, |it| is_other(it) && !sickness::hinders_writes(it));
+    let is_needed = !can_commit(cluster, is_other);
+    if is_needed && !unknown.is_empty() {
         (false, format!("The health of {unknown} is unknown."))
-    } else if remaining < quorum && member.probe.is_err() {
+    } else if is_needed && member.probe.is_err() {
         (false, format!("{counts} If it is stopped, start it."))
-    } else if remaining < quorum {
+    } else if is_needed {
         (false, counts)
     } else if !cluster.list_is_current {
         (false, "The member list may be stale.".into())
@@ -290,7 +303,7 @@ pub fn restart(cluster: &Observed<'_>, member: &Member, findings: &[Finding]) ->
             false,
             "The other voters are not connected to each other.".into(),
         )
-    } else if well.len() < quorum && member.is_healthy() && !sickness::hinders_writes(member) {
+    } else if needs_sick && member.is_healthy() && !sickness::hinders_writes(member) {
         (
             false,
             format!("The quorum would need a sick member: {}.", names(sick)),

@@ -15,6 +15,7 @@ use rusd_messages::raft::{IsInSync, ProposeChange, TransferLeader};
 use rusd_messages::{MemberId, Port, Published, Reply, Writer};
 use rusd_proto::conf_change::{Change, ConfChange};
 use rusd_proto::etcdserverpb as pb;
+use rusd_proto::quorum::{self, Condition};
 use rusd_proto::request::RequestIds;
 use rusd_proto::{EtcdError, derived_ids};
 use rusd_settings::{EtcdUrl, Urls};
@@ -88,7 +89,6 @@ impl Api {
         self.unary(Rpc::MemberRemove, caller, request, async {
             let id = MemberId(request.id);
             cluster.check_quorum(|view| view.check_remove(id))?;
-            cluster.check_quorum(|view| cluster.check_room_without(view, id))?;
             cluster.change(id, Change::Remove).await?;
             Ok(pb::MemberRemoveResponse {
                 header: cluster.header(),
@@ -208,6 +208,7 @@ impl Cluster<'_> {
             members: &self.published().load().members,
             now_ms: self.consensus().clock().now_ms(),
             connected_since_ms: &|id| Some(self.connections().get(id)?.since_ms),
+            condition: &|id| self.condition(id),
         })
     }
 
@@ -222,19 +223,14 @@ impl Cluster<'_> {
         }
     }
 
-    fn is_full(self, peer: MemberId) -> bool {
-        self.consensus().status().peers.is_short(peer) == Some(true)
-            || self.connections().health().is_paused(peer)
-    }
-
-    /// Whether the voters with disk space remain a quorum. A full voter can always be removed.
-    fn check_room_without(self, view: &View<'_>, removed: MemberId) -> Result<(), EtcdError> {
-        let connected_since_ms = &|id| (view.connected_since_ms)(id).filter(|_| !self.is_full(id));
-        View {
-            connected_since_ms,
-            ..*view
+    /// The condition of any member, as far as this one knows it.
+    pub(crate) fn condition(self, id: MemberId) -> Condition {
+        let consensus = self.consensus();
+        if id == consensus.member() {
+            return consensus.status().condition.get();
         }
-        .check_remove(removed)
+        let election_ms = consensus.limits().election_timeout.as_millis() as u64;
+        (self.connections()).condition(id, consensus.clock().now_ms(), election_ms)
     }
 
     /// Gives a learner a vote, if this member leads. Returns the members then.
@@ -253,7 +249,7 @@ impl Cluster<'_> {
         if !self.consensus().in_time(is_in_sync).await? {
             return Err(EtcdError::LearnerNotReady);
         }
-        self.check_quorum(|view| view.check_promote())?;
+        self.check_quorum(|view| view.check_promote(member))?;
         self.change(member, Change::Promote).await
     }
 
@@ -270,7 +266,9 @@ impl Cluster<'_> {
     pub(crate) async fn move_leader(self, target: MemberId) -> Result<(), EtcdError> {
         let status = self.consensus().status();
         let last_move = Writer::of(&status.leader_move);
-        if self.is_full(target) && !status.disk.short_of_space.get() {
+        // As in etcd, a transfer to a member that is down times out.
+        let (own, theirs) = (status.condition.get(), self.condition(target));
+        if theirs != Condition::Unreachable && quorum::commits([theirs]) < quorum::commits([own]) {
             return Err(EtcdError::BadLeaderTransferee);
         }
         let (term, at_ms) = (status.raft.term(), self.consensus().clock().now_ms());

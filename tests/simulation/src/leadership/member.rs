@@ -247,10 +247,10 @@ impl Member {
         let leads = self.leads.is_some();
         match world.plan.bug {
             Some(Bug::BlindToRoundTrips) => own.sent_ms = None,
-            Some(Bug::StepsDownAlone) if leads && !own.condition.can_lead => {
+            Some(Bug::StepsDownAlone) if leads && !own.summary.can_lead => {
                 self.give_up(None, "stalled_disk", world)
             }
-            Some(Bug::MovesToFastestDisk) if leads && own.condition.is_slow => {
+            Some(Bug::MovesToFastestDisk) if leads && own.summary.is_slow => {
                 let fastest = self.health.reports.iter().min_by_key(|it| it.1.1.sync_ms);
                 self.give_up(fastest.map(|it| *it.0), "slow_disk", world);
             }

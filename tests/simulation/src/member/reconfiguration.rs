@@ -6,6 +6,7 @@ use crate::planted::Planted;
 use rusd_messages::Reply;
 use rusd_messages::raft::IsInSync;
 use rusd_proto::conf_change::{Change, ConfChange};
+use rusd_proto::quorum::Condition;
 use rusd_state::members::quorum::View;
 
 impl Process {
@@ -22,6 +23,8 @@ impl Process {
             members,
             now_ms: self.now_ms(host),
             connected_since_ms: &|id| since_ms(id).or(is_blind.then_some(0)),
+            // The simulation of automatic membership has the unfit members.
+            condition: &|_| Condition::Fit,
         };
         let verdict = match &asked.change {
             Change::Add { member, .. } => view.check_add(member.is_learner),
@@ -33,7 +36,7 @@ impl Process {
                 if in_sync.now() != Some(Ok(Ok(true))) {
                     return false;
                 }
-                view.check_promote()
+                view.check_promote(asked.id)
             }
         };
         if verdict.is_err() {

@@ -3,6 +3,7 @@
 mod world;
 
 use super::Cause;
+use rusd_proto::quorum::Condition;
 use world::{Faults, World, id};
 
 fn seeds() -> std::ops::Range<u64> {
@@ -212,7 +213,7 @@ fn a_full_leader_stays_until_the_others_have_a_quorum() {
     world.run(5);
     world.members[0].faults.is_short = true;
     assert_eq!((world.run(10), world.resignations), (0, 0));
-    world.members[0].faults.is_paused = true;
+    world.members[0].faults.condition = Condition::FullDisk;
     assert_eq!((world.run(10), world.resignations), (0, 0));
     world.members[2].faults.is_down = false;
     assert_eq!((world.run(2), world.resignations), (1, 0));
@@ -224,10 +225,10 @@ fn a_paused_peer_makes_no_quorum_for_the_successor_of_a_full_leader() {
     for at in [2, 0] {
         world.members[at].faults.is_short = true;
         assert_eq!((world.run(3), world.resignations), (0, 0));
-        world.members[at].faults.is_paused = true;
+        world.members[at].faults.condition = Condition::FullDisk;
         assert_eq!((world.run(3), world.resignations), (0, 0));
     }
-    world.members[2].faults.is_paused = false;
+    world.members[2].faults.condition = Condition::ShortOfSpace;
     assert_eq!((world.run(2), world.leader), (1, 1));
 }
 
@@ -238,8 +239,19 @@ fn a_paused_leader_steps_down_for_a_quorum_that_is_only_short_of_space() {
         world.members[at].faults.is_short = true;
         world.run(2);
     }
-    world.members[0].faults.is_paused = true;
+    world.members[0].faults.condition = Condition::FullDisk;
     assert_eq!((world.run(1), world.resignations), (0, 1));
+}
+
+#[test]
+fn a_member_without_its_files_gets_no_leadership_for_its_priority_or_a_shutdown() {
+    let mut world = World::new(0, &[0; 3]);
+    world.members[1] = world.start(1, 5);
+    world.members[1].faults.condition = Condition::MissingFiles;
+    assert_eq!(world.run(15), 0);
+    assert_eq!(world.members[0].core.successors(), [id(2)]);
+    heal(&mut world);
+    assert_eq!((world.run(15), world.leader), (1, 1));
 }
 
 #[test]

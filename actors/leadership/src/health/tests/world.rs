@@ -5,6 +5,7 @@ use crate::priority::{self, Priorities, PriorityConfig};
 use rusd_messages::cells::peer_health::Reports;
 use rusd_messages::leadership::Notice;
 use rusd_messages::{Index, MemberId, Term};
+use rusd_proto::quorum::Condition;
 use std::collections::BTreeSet;
 
 const STEP_MS: u64 = 10;
@@ -15,7 +16,7 @@ pub struct Faults {
     /// It runs for the first third of each such period.
     pub throttle_ms: u64,
     pub is_short: bool,
-    pub is_paused: bool,
+    pub condition: Condition,
     /// What its links add to a round trip.
     pub distance_ms: u64,
     /// Whether its Raft thread never rests.
@@ -180,7 +181,7 @@ impl World {
             syncs: member.syncs,
             writing_since_ms: member.writing.map(|it| it.0),
             is_short: member.faults.is_short,
-            is_paused: member.faults.is_paused,
+            condition: member.faults.condition,
             busy_ms: now_ms * u64::from(member.faults.is_busy),
             ..Facts::default()
         };
@@ -200,7 +201,7 @@ impl World {
             let before = peer
                 .reports
                 .insert(id(at), (self.now_ms + peer.offset_ms, report.clone()));
-            if before.is_none_or(|it| it.1.condition != report.condition) {
+            if before.is_none_or(|it| it.1.summary != report.summary) {
                 peer.due_ms = peer.ticked_ms + 50;
             }
         }

@@ -104,7 +104,7 @@ impl Agent {
 
     async fn try_clean_up(&self, txn: pb::TxnRequest, attempts: u32) -> Result<(), EtcdError> {
         let context = self.api.context();
-        if !context.status.can_serve()
+        if context.status.log_fault().is_some()
             && attempts < FORWARDED_ATTEMPTS_MAX
             && self.may_delete_late()
         {
