@@ -81,6 +81,18 @@ impl World {
                 let (up, down): (Vec<_>, Vec<_>) =
                     view.members.iter().filter(votes).partition(is_up);
                 assert!(up.len() > down.len(), "a change leaves no healthy quorum");
+                // The core takes a view every third step.
+                let is_known_paused = |it: &&&Member| {
+                    self.find(at, it.id).is_some_and(|host| {
+                        self.is_paused(host)
+                            && self.hosts[host].paused_ms.start + 3 * super::STEP_MS < self.now_ms
+                    })
+                };
+                let paused = up.iter().filter(is_known_paused).count();
+                assert!(
+                    up.len() - paused > down.len() + paused,
+                    "a change leaves a quorum that needs a paused member"
+                );
             }
             (
                 Task::Intend(next),

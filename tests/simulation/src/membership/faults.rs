@@ -1,7 +1,7 @@
 //! What happens to the hosts, and what the operator does.
 
 use super::replica::Command;
-use super::{Disk, TWIN, World};
+use super::{Disk, FAULTS_MS, TWIN, World};
 use rusd_autopilot::{Member, Task};
 
 impl World {
@@ -48,7 +48,17 @@ impl World {
                 self.kill(at, 500);
             }
             39..49 => self.operate(at).unwrap_or_default(),
+            49..64 if self.has_pauses => self.pause(at, until_ms),
             _ => {}
+        }
+    }
+
+    /// A leader would hand over first, which the simulation of leadership covers.
+    fn pause(&mut self, at: usize, until_ms: u64) {
+        let follows = (self.replica(at)).is_some_and(|it| it.view.leader != it.view.member);
+        if follows && !self.is_paused(at) {
+            self.trace(at, "pauses its log");
+            self.hosts[at].paused_ms = self.now_ms..until_ms.min(FAULTS_MS);
         }
     }
 
@@ -109,8 +119,11 @@ impl World {
             .filter(|it| self.is_connected(at, it))
             .map(|it| it.id)
             .collect();
+        view.conditions = self.conditions(at, &view);
+        // A cluster of two needs both members.
+        let small = if self.has_pauses { 2 } else { 3 };
         let (size, names) = (
-            self.random.pick(&[1, 3, 3, 3, 5, 5]),
+            self.random.pick(&[1, small, small, 3, 5, 5]),
             Vec::from_iter((0..TWIN).map(|it| format!("m{it}"))),
         );
         let is_settled = view.connected.len() == view.members.len()

@@ -13,6 +13,7 @@ use raft::eraftpb::Message;
 use replica::{Command, Data, Replica};
 use rusd_autopilot::{Autopilot, Input, Listed, Notes, Report, Target, Task, View};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 const ELECTION_MS: u64 = 1_000;
 const TIMEOUT_MS: u64 = 3_000;
@@ -31,6 +32,7 @@ pub enum Bug {
     SetsDataAsideEarly,
     DeadMembersSeemHealthy,
     LiveMembersSeemSilent,
+    RemovalIgnoresConditions,
 }
 
 #[derive(Clone, Default)]
@@ -61,6 +63,8 @@ struct Host {
     resolves_ms: u64,
     /// Hosts that are cut off reach only each other.
     cut_until_ms: u64,
+    /// From when and until when its log takes no entries.
+    paused_ms: Range<u64>,
 }
 
 /// Each event is for one process.
@@ -82,6 +86,7 @@ struct World {
     /// Whether the twin answers at the URL that it shares.
     prefers_twin: bool,
     has_discovery: bool,
+    has_pauses: bool,
     events: BTreeMap<(u64, u64), (usize, u64, Event)>,
     scheduled: u64,
     commands: Vec<Command>,
@@ -97,12 +102,23 @@ struct World {
 /// Runs a seed, and panics if it breaks a rule. Returns the kinds of decision that were made, and `converged` or
 /// `waits`.
 pub fn run(seed: u64, bug: Option<Bug>, traces: bool) -> BTreeSet<String> {
-    let mut world = World::new(seed, bug, traces);
+    play(World::new(seed, bug, traces))
+}
+
+/// As [`run`], and the logs of followers also pause, as on a full disk.
+pub fn run_with_pauses(seed: u64, bug: Option<Bug>, traces: bool) -> BTreeSet<String> {
+    play(World {
+        has_pauses: true,
+        ..World::new(seed, bug, traces)
+    })
+}
+
+fn play(mut world: World) -> BTreeSet<String> {
     while world.now_ms < FAULTS_MS {
         world.disturb();
         world.step();
     }
-    if bug.is_some() {
+    if world.bug.is_some() {
         // It must break a rule of safety.
         return world.seen;
     }
@@ -141,6 +157,7 @@ impl World {
         Self {
             hosts: (0..=TWIN).map(&mut host).collect(),
             has_discovery: random.percent(30),
+            has_pauses: false,
             random,
             bug,
             traces,
@@ -215,6 +232,10 @@ impl World {
 
     fn replica(&self, at: usize) -> Option<&Replica> {
         self.hosts[at].process.as_ref()?.replica.as_ref()
+    }
+
+    fn is_paused(&self, at: usize) -> bool {
+        self.hosts[at].paused_ms.contains(&self.now_ms)
     }
 
     fn has_link(&self, from: usize, to: usize) -> bool {

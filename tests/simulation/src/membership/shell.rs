@@ -2,9 +2,13 @@
 
 use super::replica::{Command, Data, Replica};
 use super::{Bug, Disk, ELECTION_MS, Event, Process, STEP_MS, TIMEOUT_MS, TWIN, World};
+use raft::eraftpb::MessageType;
 use rusd_autopilot::{
     Answer, Autopilot, Config, Effect, Found, Input, Member, Report, Source, State, Target, Task,
+    View,
 };
+use rusd_proto::quorum::Condition;
+use std::collections::BTreeMap;
 
 impl World {
     fn start(&mut self, at: usize) {
@@ -48,10 +52,12 @@ impl World {
             self.start(at);
         }
         let (now_ms, writes) = (self.now_ms, self.has_faults() && self.random.percent(3));
+        let is_paused = self.is_paused(at);
         let Some(process) = &mut self.hosts[at].process else {
             return;
         };
-        if let Some(replica) = &mut process.replica {
+        // A paused member starts no election.
+        if let Some(replica) = process.replica.as_mut().filter(|_| !is_paused) {
             // Clocks drift, so two members with one election timeout do not tie for ever.
             if self.random.percent(90) {
                 replica.node.tick();
@@ -96,7 +102,18 @@ impl World {
             .map(|it| it.id)
             .filter(|it| *it != view.member)
             .collect();
+        view.conditions = self.conditions(at, &view);
         self.input(at, Input::View(view, Vec::new()));
+    }
+
+    /// What the health reports say. A paused member's own view stays sound, as in release 2.0.0.
+    pub(super) fn conditions(&self, at: usize, view: &View) -> BTreeMap<u64, Condition> {
+        let removes = (view.intent.as_ref()).is_some_and(|it| !it.leaving.is_empty());
+        let is_blind = self.bug == Some(Bug::RemovalIgnoresConditions) && removes;
+        let is_paused = |id: &u64| self.find(at, *id).is_some_and(|it| self.is_paused(it));
+        let paused = view.members.iter().map(|it| it.id).filter(is_paused);
+        let seen = paused.filter(|_| !is_blind);
+        seen.map(|id| (id, Condition::FullDisk)).collect()
     }
 
     pub(super) fn is_connected(&self, at: usize, member: &Member) -> bool {
@@ -127,6 +144,10 @@ impl World {
                     self.drive(at);
                 }
             },
+            Event::Raft(message)
+                if self.is_paused(at)
+                    && message.get_msg_type() == MessageType::MsgAppend
+                    && !message.entries.is_empty() => {}
             Event::Raft(message) => {
                 let replica = self.hosts[at]
                     .process

@@ -1,6 +1,6 @@
 //! `--auto-membership`. `RUSD_TEST_SEED=N` traces one seed.
 
-use rusd_simulation::membership::{Bug, run};
+use rusd_simulation::membership::{Bug, run, run_with_pauses};
 use std::collections::BTreeSet;
 
 fn run_and_name(seed: u64) -> BTreeSet<String> {
@@ -46,6 +46,29 @@ fn seeds_keep_the_rules_and_make_every_decision() {
 #[test]
 fn a_learner_that_has_missed_its_removal_gives_up_its_url() {
     assert!(run(318, None, false).contains("converged"));
+}
+
+#[test]
+fn no_change_leaves_a_quorum_that_needs_a_paused_member() {
+    let is_long = std::env::var_os("RUSD_TEST_LONG").is_some();
+    let mut seen = BTreeSet::new();
+    for seed in 1..=if is_long { 300 } else { 12 } {
+        println!("seed {seed}");
+        seen.extend(run_with_pauses(seed, None, false));
+    }
+    for kind in ["promote", "remove", "converged"] {
+        assert!(seen.contains(kind), "no seed has {kind}");
+    }
+}
+
+#[test]
+#[should_panic(expected = "needs a paused member")]
+fn a_removal_that_ignores_conditions_is_found() {
+    let bug = Bug::RemovalIgnoresConditions;
+    for seed in seeds(bug) {
+        println!("seed {seed}");
+        run_with_pauses(seed, Some(bug), false);
+    }
 }
 
 /// The seed that has found a rare bug comes first. The others follow, in case the simulation has changed.
