@@ -56,7 +56,7 @@ pub struct Summary {
     /// Those of them that also hear the sender, and the connected peers that do not support reports.
     #[prost(fixed64, repeated, tag = "2")]
     pub linked: Vec<u64>,
-    /// The peers with which it has exchanged reports for several seconds.
+    /// The peers with which it has exchanged reports for several seconds, without frequent losses.
     #[prost(fixed64, repeated, tag = "3")]
     pub steady: Vec<u64>,
     /// Whether its disk is short of space.

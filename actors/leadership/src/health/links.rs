@@ -1,7 +1,10 @@
 //! Which links of this member work, and which are broken.
 //!
 //! A link works if reports arrive in both directions. A missing link is broken only if a third member has a steady
-//! link with the peer. A peer that nobody reaches is down, and makes no other member sick.
+//! link with the peer. A lossy link is not steady. A peer that nobody reaches is down, and makes no other member sick.
+//!
+//! A member with two or more bad links is to blame for them, so the other end of one of them is not sick. A single
+//! broken link blames neither end: both report it, and a leader hands over to a member that reaches both.
 
 use super::Facts;
 use rusd_messages::MemberId;
@@ -44,8 +47,18 @@ impl Links {
         let is_missing = |id: &&MemberId| {
             **id != own && !self.works(**id) && summaries().any(|it| it.1.steady.contains(&id.0))
         };
-        let missing = facts.voters.iter().filter(is_missing);
-        self.missing = missing.map(|id| aged(&self.missing, id)).collect();
+        let missing: Vec<_> = facts.voters.iter().filter(is_missing).collect();
+        // The links of a member that has just started are all new, so such a member proves no second bad link.
+        let is_to_blame = |peer: MemberId| {
+            facts.voter_reports().any(|(id, it)| {
+                let steady = &it.summary.steady;
+                id != peer && steady.contains(&own.0) && !steady.contains(&peer.0)
+            })
+        };
+        self.missing = match missing[..] {
+            [peer] if is_to_blame(*peer) => Rounds::new(),
+            _ => missing.iter().map(|id| aged(&self.missing, id)).collect(),
+        };
     }
 
     pub(super) fn works(&self, peer: MemberId) -> bool {

@@ -270,7 +270,8 @@ impl Health {
         let summary = &mut report.summary;
         summary.hears = facts.reports.keys().map(|it| it.0).collect();
         summary.linked = self.links.working().map(|it| it.0).collect();
-        summary.steady = self.links.steady().map(|it| it.0).collect();
+        let steady = self.links.steady().filter(|it| !self.trips.is_lossy(*it));
+        summary.steady = steady.map(|it| it.0).collect();
         summary.is_short = facts.is_short;
         summary.is_paused = facts.condition.is_paused();
         summary.condition_number = Some(facts.condition.into());

@@ -6,6 +6,7 @@
 //!
 //! Packet loss delays only some samples, and stalls each link at other times. A mean of a few seconds hides that. So a
 //! link also has a *tail*: its second highest recent spike. It counts while spikes on any links are frequent.
+//! A link is *lossy* while its own spikes are frequent, and as long as a retransmission.
 
 use super::{Facts, ROUND_MS, SAMPLE_MS, TRIP_FACTOR, TRIP_MARGIN_MS};
 use rusd_messages::MemberId;
@@ -17,6 +18,10 @@ const ROUNDS: usize = 4;
 const TAIL_ROUNDS: usize = 12;
 /// They are frequent if so many of these rounds have one.
 const SPIKED_ROUNDS: usize = 5;
+/// A link is lossy if so many of these rounds have a retransmission. One short pause of a process spoils fewer.
+const LOSSY_ROUNDS: u32 = 3;
+/// TCP retransmits after 200 ms at the earliest. The discount for load takes a part of that.
+const RETRANSMISSION_MS: u64 = 150;
 /// A member with writes ticks at least so often. It may skip a report that follows another closely.
 const WRITING_GAP_MS: u64 = 400;
 /// The usual round trip is the shortest in the current and the previous period of this length.
@@ -35,6 +40,8 @@ struct Trip {
     rounds: VecDeque<u64>,
     /// The slowest sample of each round, less what load explains. The newest is first.
     peaks_ms: [u64; TAIL_ROUNDS],
+    /// A bit for each of those rounds that had a retransmission. It outlasts the connection, which losses can break.
+    retransmissions: u16,
     recent_ms: Option<u64>,
     shortest_ms: [Option<u64>; 2],
 }
@@ -73,6 +80,10 @@ impl Trip {
         let peak_ms = std::mem::take(&mut self.peak_ms).max(overdue_ms.unwrap_or(0));
         self.peaks_ms.rotate_right(1);
         self.peaks_ms[0] = peak_ms.saturating_sub(queueing_ms);
+        let is_retransmitted = self.is_spike(self.peaks_ms[0])
+            && self.usual_ms() <= self.peaks_ms[0].checked_sub(RETRANSMISSION_MS);
+        self.retransmissions =
+            (self.retransmissions << 1 | u16::from(is_retransmitted)) % (1 << TAIL_ROUNDS);
         let before_ms = self.recent_ms.unwrap_or(mean_ms);
         self.rounds.truncate(ROUNDS - 1);
         self.rounds
@@ -94,6 +105,7 @@ impl Trips {
             if facts.reports.is_empty() || !facts.reporting.contains(id) {
                 *trip = Trip {
                     shortest_ms: trip.shortest_ms,
+                    retransmissions: trip.retransmissions,
                     ..Trip::default()
                 };
             }
@@ -157,6 +169,10 @@ impl Trips {
             true => second_ms,
             false => 0,
         }
+    }
+
+    pub(super) fn is_lossy(&self, peer: MemberId) -> bool {
+        (self.peers.get(&peer)).is_some_and(|it| it.retransmissions.count_ones() >= LOSSY_ROUNDS)
     }
 
     pub(super) fn recent(&self) -> BTreeMap<u64, u64> {

@@ -263,6 +263,33 @@ fn a_follower_that_nobody_hears_is_the_only_sick_member() {
 }
 
 #[test]
+fn a_leader_stays_while_the_other_link_of_an_unreached_follower_loses_packets() {
+    for mut world in worlds(&[0; 3]) {
+        world.cuts.extend([(0, 2), (2, 0)]);
+        for _ in 0..15 {
+            for (distance_ms, span_ms) in [(220, 700), (0, 1_300)] {
+                world.members[2].faults.distance_ms = distance_ms;
+                assert_eq!(world.run_ms(span_ms), 0);
+            }
+        }
+        assert_eq!(world.sick(Cause::BrokenLink), [2]);
+        // Only the one broken link remains.
+        assert_eq!((world.run(20), world.leader), (1, 1));
+    }
+}
+
+#[test]
+fn only_the_member_with_two_broken_links_is_sick() {
+    for (sick, transfers) in [(4, 0), (0, 1)] {
+        for mut world in worlds(&[0; 5]) {
+            world.cuts.extend([(0, 4), (sick, 1)]);
+            assert_eq!(world.run(30), transfers);
+            assert_eq!(world.sick(Cause::BrokenLink), [sick]);
+        }
+    }
+}
+
+#[test]
 fn any_mix_of_faults_settles_on_one_leader() {
     for seed in seeds() {
         let size = 3 + 2 * (seed % 2);
