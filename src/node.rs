@@ -17,6 +17,7 @@ pub(crate) mod backup;
 mod bootstrap;
 mod clock;
 mod disk_monitor;
+mod file_integrity;
 mod graph;
 mod initial_root;
 mod membership;

@@ -1,29 +1,24 @@
-//! The thread that measures the disk, and passes the plan of [`Space`] to those who act on it.
+//! The thread that measures the disk, and publishes the plan that [`Space`] makes of each measurement.
 //!
-//! It also pauses the log while files of the member are [missing](rusd_held_files).
-//! The member does not exit then, because its open files may be the last copy of the data.
-//!
-//! It keeps the [witnesses](rusd_disk::witness) of the log. If those are overwritten, the member exits: its open
-//! files no longer hold its data.
-//!
-//! It is a thread of its own because a measurement may wait for a stalled disk.
+//! It is a thread of its own because a measurement may wait for a stalled disk. It measures only while the member's
+//! [files](FileIntegrity) are in place.
 
+mod report;
+
+use super::file_integrity::FileIntegrity;
 use super::graph::Graph;
 use arc_swap::ArcSwap;
 use flume::RecvTimeoutError;
-use prometheus::{IntGauge, IntGaugeVec};
 use rusd_api::DiskBudget;
 use rusd_disk::DataDir;
 use rusd_disk::space::{self, Peers, Plan, Space, Spending, Usage, Verdict};
-use rusd_disk::witness::Keeper;
 use rusd_held_files::Watch;
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::cells::disk_status::DiskStatus;
 use rusd_messages::members::RaiseAlarm;
-use rusd_messages::metrics::{gauge, gauges};
-use rusd_messages::space::Refusal;
+use rusd_messages::space::{DiskPlan, Refusal};
 use rusd_messages::watch::WatchDemand;
-use rusd_messages::{Clock, MemberId, MemberStatus, Port, Published, Reply, Writer, fatal};
+use rusd_messages::{Clock, MemberId, MemberStatus, Port, Published, Reply, Writer};
 use rusd_mvcc::engine::{DiskReports, DiskSpace};
 use rusd_process::MemoryUse;
 use rusd_proto::etcdserverpb::AlarmType;
@@ -33,62 +28,20 @@ use rusd_storage::engine::{EngineDir, EngineKind, Volume};
 use std::error::Error;
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, LazyLock};
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
-use tracing::{error, info, warn};
+use tracing::warn;
 
 /// The shortest pause, however many writes wait.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
-/// The shortest time between two updates of the witnesses. An idle member has a turn each second.
-const WITNESS_PAUSE_MIN: Duration = Duration::from_millis(250);
-
-struct Metrics {
-    used: IntGaugeVec,
-    free: IntGaugeVec,
-    size: IntGaugeVec,
-    is_short: IntGauge,
-    is_full: IntGauge,
-    is_paused: IntGauge,
-}
-
-static METRICS: LazyLock<Metrics> = LazyLock::new(|| Metrics {
-    used: gauges(
-        "rusd_disk_used_bytes",
-        "Disk space that the storage, the Raft log and the checkpoint take.",
-        &["part"],
-    ),
-    free: gauges(
-        "rusd_disk_free_bytes",
-        "Free space on the file systems of the storage and of the Raft log.",
-        &["part"],
-    ),
-    size: gauges(
-        "rusd_disk_size_bytes",
-        "Size of the file systems of the storage and of the Raft log.",
-        &["part"],
-    ),
-    is_short: gauge(
-        "rusd_disk_short",
-        "1 while the checkpoint and the retained Raft log give way for lack of disk space.",
-    ),
-    is_full: gauge(
-        "rusd_disk_full",
-        "1 while this member's disk has no room for more data.",
-    ),
-    is_paused: gauge(
-        "rusd_disk_log_paused",
-        "1 while this member takes no Raft entries because its disk is full.",
-    ),
-});
 
 /// The files that the monitor will measure and watch.
 pub(super) struct Files {
     log: PathBuf,
     segment_bytes: u64,
-    watch: Arc<Watch>,
-    witnesses: Keeper,
+    integrity: FileIntegrity,
     budget: (DiskBudget, flume::Receiver<()>),
 }
 
@@ -101,22 +54,10 @@ impl Files {
         segment_bytes: u64,
     ) -> Result<Self, LogError> {
         let budget = DiskBudget::new();
-        let monitor = budget.0.waker();
-        let failed = |source| LogError::Io {
-            action: "examine the open files of",
-            path: dir.log.clone(),
-            source,
-        };
-        let watch =
-            Watch::start(dir.directories(), move || _ = monitor.try_send(())).map_err(failed)?;
-        dir.hold_segments()
-            .and_then(|()| engines.hold_live())
-            .map_err(failed)?;
         Ok(Self {
             log: dir.log.clone(),
             segment_bytes: rusd_disk::segment_bytes(segment_bytes, &dir.log),
-            watch: Arc::new(watch),
-            witnesses: Keeper::new(dir, log),
+            integrity: FileIntegrity::hold(dir, log, engines, budget.0.waker())?,
             budget,
         })
     }
@@ -131,10 +72,6 @@ pub(super) struct DiskMonitor {
 }
 
 struct Monitor {
-    watch: Arc<Watch>,
-    witnesses: Keeper,
-    /// When they were last verified.
-    witnessed: Option<Instant>,
     engines: Arc<EngineDir>,
     log: PathBuf,
     member: MemberId,
@@ -145,7 +82,7 @@ struct Monitor {
     /// What the engine writer was told last.
     reported: Option<DiskSpace>,
     status: MemberStatus,
-    verdicts: Writer<DiskStatus>,
+    plans: Writer<DiskStatus>,
     views: Views,
     published: Arc<ArcSwap<Published>>,
     raise_alarm: Port<RaiseAlarm>,
@@ -156,8 +93,7 @@ struct Monitor {
 
 impl Drop for Monitor {
     fn drop(&mut self) {
-        self.verdicts.release_writes(false);
-        self.watch.end_waits();
+        self.plans.amend(|plan| plan.waits_for_space = false);
     }
 }
 
@@ -175,9 +111,6 @@ impl DiskMonitor {
         status.disk.space.wake_on_block(budget.waker());
         engines.on_full(Arc::new(move |write| status.disk.space.repeat(write)));
         let mut monitor = Monitor {
-            watch: files.watch.clone(),
-            witnesses: files.witnesses,
-            witnessed: None,
             space: Space::new(files.segment_bytes),
             clock: graph.clock,
             engines: engines.clone(),
@@ -187,7 +120,7 @@ impl DiskMonitor {
             writer: graph.disk_reports.clone(),
             reported: None,
             status: graph.status.clone(),
-            verdicts: Writer::of(&graph.status.disk),
+            plans: Writer::of(&graph.status.disk),
             views: graph.publications.views.clone(),
             published: graph.publications.published.clone(),
             raise_alarm: graph.ports.members.raise_alarm.clone(),
@@ -196,7 +129,8 @@ impl DiskMonitor {
             connections: graph.connections.clone(),
         };
         graph.status.peers.wake_on_short(budget.waker());
-        let first = monitor.turn();
+        let mut integrity = files.integrity;
+        let (watch, first) = (integrity.watch.clone(), monitor.turn(&mut integrity));
         let (stop, stopped) = flume::bounded(0);
         let thread = std::thread::Builder::new().name("disk-monitor".to_owned());
         let thread = thread.spawn(move || {
@@ -209,15 +143,15 @@ impl DiskMonitor {
                 };
                 if stopped.recv_timeout(rest) != Err(RecvTimeoutError::Timeout) {
                     // The stop writes to the storage.
-                    return monitor.keep_witnesses();
+                    return integrity.keep_witnesses(|| monitor.stop_writes());
                 }
                 began = Instant::now();
-                pause = monitor.turn();
+                pause = monitor.turn(&mut integrity);
             }
         })?;
         Ok(Self {
             budget,
-            watch: files.watch,
+            watch,
             stop: Some(stop),
             thread: Some(thread),
         })
@@ -293,49 +227,25 @@ impl Monitor {
     }
 
     /// Returns the pause until the next turn.
-    fn turn(&mut self) -> Duration {
-        if (self.witnessed).is_none_or(|it| it.elapsed() >= WITNESS_PAUSE_MIN) {
-            self.keep_witnesses();
-        }
-        if let Some(path) = self.watch.poll() {
-            self.pause_without(&path);
+    fn turn(&mut self, integrity: &mut FileIntegrity) -> Duration {
+        if !integrity.check(|| self.stop_writes()) {
             return space::PAUSE;
         }
-        if self.status.disk.lacks_files.get() {
-            info!("the files of this member are back in place");
+        if self.plans.lacks_files.get() {
             self.drop_plan();
-            self.verdicts.set_lacks_files(false);
         }
         self.plan()
     }
 
-    fn keep_witnesses(&mut self) {
-        self.witnessed = Some(Instant::now());
-        if let Err(error) = self.witnesses.verify() {
-            // Other threads run until the process has ended.
-            self.watch.note_overwritten(&error.0);
-            self.pause();
-            fatal("verifying its files", &error);
-        }
-        self.witnesses.advance();
-    }
-
-    fn pause_without(&self, path: &Path) {
-        if self.verdicts.set_lacks_files(true) {
-            error!(
-                path = %path.display(),
-                "files of this member were deleted, moved or replaced; it takes no more writes. If they were moved, \
-                 move them back. Unless the other members have a healthy quorum, run `etcdctl snapshot save` before \
-                 any restart: this process may have the last copy of the data"
-            );
-        }
-        self.pause();
-    }
-
-    fn pause(&self) {
-        self.verdicts.set_appends_paused(true);
-        self.verdicts.set_short_of_space(false);
-        self.verdicts.release_writes(true);
+    /// The member's files are not in place.
+    fn stop_writes(&self) {
+        self.plans.publish(DiskPlan {
+            lacks_files: true,
+            appends_paused: true,
+            short_of_space: false,
+            waits_for_space: true,
+            ..self.plans.plan()
+        });
         self.budget.grant(0, Some(Refusal::Paused), false);
     }
 
@@ -357,15 +267,13 @@ impl Monitor {
         };
         let plan = (self.space).plan(self.clock.now_ms(), &usage, spending, peers);
         (self.budget).grant(plan.granted_bytes, plan.refusal, plan.verdict.has_room);
-        self.limit_log(Some(&plan));
-        self.size_snapshots(Some(&usage));
-        self.limit_housekeeping(plan.verdict, plan.is_wanted);
-        if plan.verdict.is_short || MemoryUse::now().spare_bytes() == 0 {
-            self.demand.holds().end_compactions();
-        }
+        // A member with watch streams asks for no snapshot, which would cancel its watchers as compacted.
+        let memory_bytes = (!self.demand.events()).then(|| MemoryUse::now().spare_bytes());
+        self.plans.publish(plan.published(&usage, memory_bytes));
+        self.tell_engine(plan.verdict, plan.is_wanted);
+        report::export(&usage, &plan);
         let before = self.last.replace(plan);
-        export(&usage, &plan);
-        self.report(&usage, &plan, before);
+        report::log_changes((self.engines.base(), &self.log), &usage, &plan, before);
         let alarm = AlarmType::Nospace;
         if plan.raises_alarm && !self.published.load().has_alarm_of(self.member, alarm) {
             let reply = Reply::ignored();
@@ -388,45 +296,21 @@ impl Monitor {
 
     fn drop_plan(&mut self) {
         self.budget.grant(i64::MAX, None, true);
-        self.limit_log(None);
-        self.size_snapshots(None);
+        // The engine writer keeps its last report, so the log keeps the matching limit.
+        self.plans.publish(DiskPlan {
+            retained_bytes_max: self.plans.plan().retained_bytes_max,
+            ..DiskPlan::default()
+        });
         self.last = None;
     }
 
-    /// A member with watch streams asks for no snapshot, which would cancel its watchers as compacted.
-    fn size_snapshots(&self, usage: Option<&Usage>) {
-        let room = |it: &Usage| it.snapshot_room_bytes(MemoryUse::now().spare_bytes());
-        let room_bytes = usage.filter(|_| !self.demand.events()).map(room);
-        self.verdicts.set_snapshot_room_bytes(room_bytes);
-        self.verdicts
-            .set_data_bytes(usage.map(|it| it.logical_bytes));
-    }
-
-    fn limit_log(&self, plan: Option<&Plan>) {
-        self.verdicts
-            .set_unpersisted_bytes_max(plan.map(|it| it.verdict.unpersisted_bytes_max));
-        self.verdicts
-            .set_purge_bytes_max(plan.map(|it| it.verdict.purge_bytes_max));
-        self.verdicts
-            .set_has_room_for_spare(plan.is_some_and(|it| it.verdict.has_room_for_spare));
-        self.verdicts
-            .set_appends_paused(plan.is_some_and(|it| it.pauses_appends));
-        self.verdicts
-            .set_short_of_space(plan.is_some_and(|it| it.lacks_room));
-        self.verdicts
-            .release_writes(plan.is_some_and(|it| it.waits_for_space));
-    }
-
-    fn limit_housekeeping(&mut self, verdict: Verdict, is_wanted: bool) {
+    fn tell_engine(&mut self, verdict: Verdict, is_wanted: bool) {
         let Verdict {
             is_short,
             wants_persist,
             kept_bytes_max,
-            retained_bytes_max,
             ..
         } = verdict;
-        self.verdicts
-            .set_retained_bytes_max(is_short.then_some(retained_bytes_max));
         let space = DiskSpace {
             is_short,
             wants_persist,
@@ -438,79 +322,4 @@ impl Monitor {
             self.reported = Some(space);
         }
     }
-
-    fn report(&self, usage: &Usage, plan: &Plan, before: Option<Plan>) {
-        let log = usage.log.unwrap_or(usage.storage);
-        let spare = |it: Volume| it.free_bytes.saturating_mul(16) / it.reserve_bytes();
-        let (for_storage, for_log) = usage.wanted_bytes(true);
-        let (path, volume, wanted_bytes) = match spare(log) < spare(usage.storage) {
-            true => (self.log.display(), log, for_log),
-            false => (self.engines.base().display(), usage.storage, for_storage),
-        };
-        let free_bytes = volume.free_bytes;
-        if before.is_none() && usage.storage.total_bytes < space::SUPPORTED_BYTES_MIN {
-            warn!(
-                path = %self.engines.base().display(), size_bytes = usage.storage.total_bytes,
-                "the file system is smaller than 256 MiB, so a burst of large writes can fill it. Enlarge the volume"
-            );
-        }
-        match (
-            before.is_some_and(|it| it.verdict.is_short),
-            plan.verdict.is_short,
-        ) {
-            (false, true) => warn!(
-                %path, free_bytes, wanted_bytes,
-                "the disk is short of space; no checkpoint is kept, and the Raft log is not retained for slow members \
-                 or the backup. Free space or enlarge the volume"
-            ),
-            (true, false) => info!(%path, free_bytes, "the disk has enough space again"),
-            _ => {}
-        }
-        let state = |it: &Plan| (it.refusal, it.pauses_appends);
-        if before.map_or((None, false), |it| state(&it)) == state(plan) {
-            return;
-        }
-        match state(plan) {
-            (None, _) => info!(%path, free_bytes, "writes are accepted again"),
-            (_, true) => warn!(
-                %path, free_bytes,
-                "the data does not fit on the disk; this member takes no entries until it has \
-                 room. Free space or enlarge the volume"
-            ),
-            (Some(Refusal::Alarm), _) => warn!(
-                %path, free_bytes,
-                "the data does not fit on the disk; the next write raises NOSPACE. Free space, enlarge the volume, or \
-                 delete keys, compact and defragment. Then run `etcdctl alarm disarm`"
-            ),
-            _ => warn!(
-                %path, free_bytes, has_room = !plan.lacks_room,
-                "no quorum of members has disk space; writes that add data are refused until one has. Free space on \
-                 the full members, or delete keys and compact. `rusdctl doctor` names those members"
-            ),
-        }
-    }
-}
-
-fn export(usage: &Usage, plan: &Plan) {
-    let set = |gauges: &IntGaugeVec, part, bytes: u64| {
-        let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
-        gauges.with_label_values(&[part]).set(bytes);
-    };
-    let log = usage.log.unwrap_or(usage.storage);
-    set(
-        &METRICS.used,
-        "storage",
-        usage.engine_bytes + usage.copies_bytes,
-    );
-    set(&METRICS.used, "log", usage.log_bytes);
-    set(&METRICS.used, "checkpoint", usage.checkpoint_bytes);
-    for (part, volume) in [("storage", usage.storage), ("log", log)] {
-        if volume != Volume::UNLIMITED {
-            set(&METRICS.free, part, volume.free_bytes);
-            set(&METRICS.size, part, volume.total_bytes);
-        }
-    }
-    METRICS.is_short.set(plan.verdict.is_short.into());
-    METRICS.is_full.set(plan.lacks_room.into());
-    METRICS.is_paused.set(plan.pauses_appends.into());
 }

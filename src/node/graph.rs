@@ -26,7 +26,7 @@ use rusd_messages::{
 use rusd_mvcc::engine::DiskReports;
 use rusd_mvcc::{self as mvcc, Publications, readers};
 use rusd_peer::{LeaseTimesLink, snapshot};
-use rusd_process::{MemoryUse, Pools};
+use rusd_process::{MemoryUse, Pools, Work};
 use rusd_proto::request::RequestIds;
 use rusd_raft::{self as raft, Core as RaftCore, CoreConfig};
 use rusd_state::StateMachine;
@@ -189,6 +189,7 @@ impl Ports {
             clock,
             status,
             check_memory: || MemoryUse::now().check_running_copy(),
+            has_memory_for_history: || MemoryUse::now().allows(Work::HistoryForWatchers),
         }
     }
 

@@ -219,6 +219,9 @@ receive! { ticking Mvcc:
         actor.apply(message.entries);
     };
     CompactStep => |actor, step, _context| {
+        if actor.links.status.disk.plan().is_short() || !(actor.links.has_memory_for_history)() {
+            actor.links.demand.holds().end_compactions();
+        }
         actor.drive(|core, effects| core.compact_step(step.max_records, effects));
         actor.defragment();
     };

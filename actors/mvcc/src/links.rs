@@ -50,6 +50,8 @@ pub struct Links {
     pub status: MemberStatus,
     /// Each page of a defragmentation needs this check to pass.
     pub check_memory: MemoryCheck,
+    /// Whether the process has the memory to keep compacted history for slow watchers.
+    pub has_memory_for_history: fn() -> bool,
 }
 
 /// What the state machine publishes for everybody to read in place.

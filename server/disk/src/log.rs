@@ -40,6 +40,7 @@ pub fn open(
         fsync: !unsafe_no_fsync,
         segment_bytes: segment_bytes(configured, &data_dir.log),
         purge_threshold_bytes: 2 * segment_bytes(usual.purge_threshold_bytes / 2, &data_dir.log),
+        free_bytes: |dir| Ok(Volume::of(dir)?.free_bytes),
         ..usual
     };
     let is_first_start =

@@ -22,6 +22,7 @@ mod pressure;
 mod restart;
 #[allow(unsafe_code)]
 mod signals;
+mod work;
 
 pub use allocator::Allocator;
 pub use end::catch_panic;
@@ -36,9 +37,10 @@ pub use memory::memory_limit;
 pub use memory::{limit_memory, used_bytes};
 pub use notify::{ServiceState, notify_service_manager};
 pub use pools::Pools;
-pub use pressure::{MemoryUse, Pressure};
+pub use pressure::MemoryUse;
 pub use restart::{allow_restart, is_restartable, may_restart, restart_in_place};
 pub use restart::{restart_if_allowed, set_restartable};
 pub use signals::{
     StopSignal, confine_stop_signals, ignore_stray_signals, stop_at_hangup, stop_signal,
 };
+pub use work::{Pressure, Work};

@@ -1,10 +1,11 @@
 //! How close the process is to its memory limit.
 //!
 //! Pools and queues have bounds, but the key index has none. So the top of the limit is a *reserve* for the work that
-//! cannot be refused: replication, compaction and requests that were admitted. Other work stops in steps below it.
+//! cannot be refused: replication, compaction and requests that were admitted. Other [`Work`] stops in steps below it.
 
 use super::allocator;
 use super::memory::used_bytes;
+use super::work::{Pressure, Work};
 use rusd_messages::{MemoryBudget, MemoryLimit};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,21 +21,6 @@ const COPY_BUFFER_BYTES: u64 = 8 << 20;
 const GROWTH_BYTES_PER_US: u64 = 16 << 10;
 /// It is reused for at least and at most this long.
 const REUSE_US: (u64, u64) = (500, 100_000);
-
-/// What the member does about its memory use. Each level includes those before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Pressure {
-    /// Nothing is held back.
-    None,
-    /// Queued writes go one at a time, and so do large messages.
-    Slowed,
-    /// Writes that add data are rationed. Kubernetes must still put a key before it compacts.
-    Rationed,
-    /// All writes that add data are rejected.
-    Full,
-    /// Large messages are rejected, and so are the calls of busy connections.
-    Critical,
-}
 
 /// The memory that the kernel cannot reclaim, and its limit.
 #[derive(Clone, Copy, Debug)]
@@ -66,12 +52,14 @@ impl MemoryUse {
         if now_us >= READ_US.load(Ordering::Relaxed) + reuse_us {
             READ_US.store(now_us, Ordering::Relaxed);
             known.used_bytes = used_bytes().unwrap_or(known.used_bytes);
-            if !known.is_ample() && now_us >= RELEASED_US.load(Ordering::Relaxed) + REUSE_US.1 {
+            if !known.allows(Work::KeepFreedMemory)
+                && now_us >= RELEASED_US.load(Ordering::Relaxed) + REUSE_US.1
+            {
                 RELEASED_US.store(now_us, Ordering::Relaxed);
                 allocator::release(true);
                 known.used_bytes = used_bytes().unwrap_or(known.used_bytes);
             }
-            allocator::discard_freed_blocks(!known.is_ample());
+            allocator::discard_freed_blocks(!known.allows(Work::KeepFreedMemory));
             USED_BYTES.store(known.used_bytes, Ordering::Relaxed);
         }
         known
@@ -85,6 +73,7 @@ impl MemoryUse {
     /// The level that follows from both figures.
     pub fn pressure(self) -> Pressure {
         match self.used_bytes {
+            used if used < self.leaving(8) => Pressure::Ample,
             used if used < self.leaving(5) => Pressure::None,
             used if used < self.leaving(4) => Pressure::Slowed,
             used if used < self.leaving(3) => Pressure::Rationed,
@@ -93,14 +82,9 @@ impl MemoryUse {
         }
     }
 
-    /// Whether there is no pressure, by a margin.
-    pub fn is_ample(self) -> bool {
-        self.used_bytes < self.leaving(8)
-    }
-
-    /// Whether that level is the highest.
-    pub fn is_critical(self) -> bool {
-        self.pressure() == Pressure::Critical
+    /// Whether this class of work runs at the present level.
+    pub fn allows(self, work: Work) -> bool {
+        self.pressure().allows(work)
     }
 
     /// What can be allocated without any pressure.
@@ -146,7 +130,7 @@ impl MemoryUse {
     /// Whether a response of `bytes` may be built, if that takes `needed_bytes` more than are in use.
     pub fn fits_reply(self, bytes: u64, needed_bytes: u64) -> bool {
         let fits = bytes <= self.limit_bytes / 2 && needed_bytes < self.spare_bytes();
-        fits || bytes <= self.modest_bytes() && !self.is_critical()
+        fits || bytes <= self.modest_bytes() && self.allows(Work::ModestResponse)
     }
 }
 

@@ -1,67 +1,51 @@
-//! What the disk monitor has decided. None of it is a message, because it must not queue behind appends, and handlers
-//! and the log's threads read it while Raft may wait for space.
+//! The disk monitor's newest plan. It is no message, because it must not queue behind appends, and handlers and the
+//! log's threads read it while Raft may wait for space.
 
 use super::space_wait::SpaceWait;
-use super::writer::{Flag, Writer, setters};
-use std::sync::atomic::{AtomicU64, Ordering};
+use super::writer::{Flag, Value, Writer};
+use crate::space::DiskPlan;
 
-/// See the module.
+/// The plan, and copies of its fields for readers that must take no lock or that wait for a change.
 #[derive(Debug, Default)]
 pub struct DiskStatus {
-    /// The disk has no room for more data.
+    plan: Value<DiskPlan>,
+    /// [`DiskPlan::short_of_space`].
     pub short_of_space: Flag,
-    /// The log takes no entries, because the disk is full or files are missing.
+    /// [`DiskPlan::appends_paused`].
     pub appends_paused: Flag,
-    /// Open files were deleted, moved or replaced. It is set before that pause, and cleared after it.
+    /// [`DiskPlan::lacks_files`]. It is set before the pause that it causes, and cleared after that pause.
     pub lacks_files: Flag,
+    /// [`DiskPlan::snapshot_room_bytes`].
+    pub snapshot_room_bytes: Value<Option<u64>>,
     /// Where the writers of the log and the engine wait for space.
     pub space: SpaceWait,
-    /// The log that is retained for other members and the backup, while the disk is short of space. It takes effect
-    /// when the engine is next persisted.
-    pub retained_bytes_max: Limit,
-    /// A follower takes no more entries while the storage engine has not persisted so many bytes of them.
-    pub unpersisted_bytes_max: Limit,
-    /// What a purge of the log may copy.
-    pub purge_bytes_max: Limit,
-    /// The log may keep a spare segment.
-    pub has_room_for_spare: Flag,
-    /// The size of the data and its history, before compression.
-    pub data_bytes: Limit,
-    /// The largest snapshot for which this member has disk space and memory to spare.
-    pub snapshot_room_bytes: Limit,
 }
 
-setters! { DiskStatus:
-    set_short_of_space(short_of_space: bool) -> bool;
-    set_appends_paused(appends_paused: bool) -> bool;
-    set_lacks_files(lacks_files: bool) -> bool;
-    set_retained_bytes_max(retained_bytes_max: Option<u64>);
-    set_unpersisted_bytes_max(unpersisted_bytes_max: Option<u64>);
-    set_purge_bytes_max(purge_bytes_max: Option<u64>);
-    set_has_room_for_spare(has_room_for_spare: bool) -> bool;
-    set_data_bytes(data_bytes: Option<u64>);
-    set_snapshot_room_bytes(snapshot_room_bytes: Option<u64>);
+impl DiskStatus {
+    /// The newest plan.
+    pub fn plan(&self) -> DiskPlan {
+        self.plan.get()
+    }
 }
 
 impl Writer<DiskStatus> {
-    /// A measurement has ended. The writes that lack space are repeated if they `may_wait`, and fail otherwise.
-    pub fn release_writes(&self, may_wait: bool) {
-        self.space.release(may_wait);
-    }
-}
-
-/// A limit of at least one byte, or none.
-#[derive(Debug, Default)]
-pub struct Limit(AtomicU64);
-
-impl Limit {
-    /// The limit, if there is one.
-    pub fn get(&self) -> Option<u64> {
-        Some(self.0.load(Ordering::Acquire)).filter(|bytes| *bytes > 0)
+    /// Replaces the plan. The writes that lack space are then repeated, or fail.
+    pub fn publish(&self, plan: DiskPlan) {
+        self.plan.store(plan);
+        self.snapshot_room_bytes.store(plan.snapshot_room_bytes);
+        if plan.lacks_files {
+            self.lacks_files.store(true);
+        }
+        self.appends_paused.store(plan.appends_paused);
+        self.short_of_space.store(plan.short_of_space);
+        self.lacks_files.store(plan.lacks_files);
+        self.space.release(plan.waits_for_space);
     }
 
-    fn store(&self, bytes: Option<u64>) {
-        let bytes = bytes.map_or(0, |bytes| bytes.max(1));
-        self.0.store(bytes, Ordering::Release);
+    /// Publishes a changed copy of the newest plan.
+    pub fn amend(&self, change: impl FnOnce(&mut DiskPlan)) {
+        let mut plan = self.plan();
+        change(&mut plan);
+        self.publish(plan);
     }
 }

@@ -108,6 +108,7 @@ impl World {
             read,
             status: Default::default(),
             check_memory: || Ok(()),
+            has_memory_for_history: || true,
         };
         let ((mailbox, ports), budget) = (rusd_mvcc::mailbox(), &MemoryBudget::AMPLE);
         let (publications, _) = rusd_mvcc::start(

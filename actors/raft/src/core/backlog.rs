@@ -42,7 +42,7 @@ impl Core {
     /// Only committed entries count, because the others may need a further append to commit.
     fn outruns_engine(&self) -> bool {
         let bytes = (self.kept_log.sizes).unpersisted_through(self.gate.committed());
-        (self.cells.disk.unpersisted_bytes_max.get()).is_some_and(|bytes_max| bytes > bytes_max)
+        (self.cells.disk.plan().unpersisted_bytes_max).is_some_and(|bytes_max| bytes > bytes_max)
     }
 
     /// Whether forwarded proposals are dropped. They cannot wait, because acknowledgements follow on their stream.

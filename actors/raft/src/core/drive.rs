@@ -308,7 +308,7 @@ impl Core {
     fn truncation_is_overdue(&self) -> bool {
         self.truncate.is_some()
             && (self.stopping
-                || self.cells.disk.retained_bytes_max.get().is_some()
+                || self.cells.disk.plan().is_short()
                 || self.now_ms >= self.truncate_since_ms + limits::TRUNCATION_DELAY_MS_MAX)
     }
 

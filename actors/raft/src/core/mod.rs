@@ -574,7 +574,7 @@ impl Core {
         if let Some(hold) = self.cells.log_hold.get() {
             index = index.min(self.kept_log.held(self.gate.last(), hold));
         }
-        if let Some(bytes) = self.cells.disk.retained_bytes_max.get() {
+        if let Some(bytes) = self.cells.disk.plan().retained_bytes_max {
             index = index.max(self.kept_log.within(self.gate.last(), bytes).min(needed));
         }
         // While files are missing, the engine can be ahead of the log.

@@ -31,7 +31,7 @@ impl Core {
         if missed_bytes < SNAPSHOT_LAG_BYTES_MIN {
             self.returning.remove(&member);
         } else if state == Return::Connected
-            && let Some(data_bytes) = self.cells.disk.data_bytes.get()
+            && let Some(data_bytes) = self.cells.disk.plan().data_bytes
             && data_bytes <= missed_bytes / SNAPSHOT_GAIN_MIN
             && data_bytes <= self.cells.peers.snapshot_room_bytes(member)
             && self.has_quorum_without(member)

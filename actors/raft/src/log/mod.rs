@@ -110,6 +110,8 @@ pub struct LogConfig {
     /// Whether large records are compressed from now on. By default they are in a log of format 3. A log that
     /// compresses gets that format with its identity or its next incarnation.
     pub compresses: Option<bool>,
+    /// Measures the free space at a path. By default the log assumes that there is enough, until a write fails.
+    pub free_bytes: fn(&Path) -> std::io::Result<u64>,
 }
 
 impl LogConfig {
@@ -121,6 +123,7 @@ impl LogConfig {
             segment_bytes: limits::SEGMENT_BYTES,
             purge_threshold_bytes: limits::PURGE_THRESHOLD_BYTES,
             compresses: None,
+            free_bytes: |_| Ok(u64::MAX),
         }
     }
 }
@@ -208,7 +211,7 @@ impl Log {
         log.spare.delete_stale();
         let segment_bytes = log.config.segment_bytes;
         for segment in segments.iter().filter(|it| it.needs_repair()) {
-            segment.repair(&dir, segment_bytes)?;
+            segment.repair(&log.config)?;
         }
         let prewritten = segments.last().filter(|it| it.is_prewritten(segment_bytes));
         log.spare.activated(prewritten.map(|it| it.number));

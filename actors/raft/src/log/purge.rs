@@ -95,24 +95,20 @@ impl Purger {
         let (wake, woken) = flume::bounded::<()>(1);
         let status = status.unwrap_or_default();
         let has_room = |writer: &LogWriter, status: &MemberStatus| {
-            (status.disk.purge_bytes_max.get()).is_none_or(|bytes| writer.entries_fit(bytes))
+            (status.disk.plan().purge_bytes_max).is_none_or(|bytes| writer.entries_fit(bytes))
         };
         let thread = std::thread::Builder::new()
             .name("log-purge".to_owned())
             .spawn(move || {
                 let mut wait = Wait::default();
                 for () in &woken {
-                    while !wait.ends(
-                        has_room(&writer, &status),
-                        status.disk.retained_bytes_max.get().is_some(),
-                    ) {
+                    while !wait.ends(has_room(&writer, &status), status.disk.plan().is_short()) {
                         if woken.recv_timeout(RETRY) == Err(RecvTimeoutError::Disconnected) {
                             return;
                         }
                     }
                     if !status.disk.lacks_files.get()
-                        && let Err(error) =
-                            writer.purge_for(status.disk.retained_bytes_max.get().is_some())
+                        && let Err(error) = writer.purge_for(status.disk.plan().is_short())
                     {
                         failed(&error);
                     }

@@ -6,7 +6,7 @@
 use super::segment;
 use super::spare::write_zeros;
 use super::verify::Segment;
-use super::{LogError, sync_dir};
+use super::{LogConfig, LogError, sync_dir};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -21,9 +21,9 @@ const SPARE_BYTES: u64 = 4 << 20;
 
 impl Segment {
     /// Removes what follows the last valid record. It must have been [confirmed](Self::confirm).
-    pub(super) fn repair(&self, dir: &Path, segment_bytes: u64) -> Result<(), LogError> {
+    pub(super) fn repair(&self, config: &LogConfig) -> Result<(), LogError> {
         if self.found.torn_bytes > 0 {
-            let copy = self.keep_tail(dir)?;
+            let copy = self.keep_tail(config)?;
             tracing::warn!(
                 path = %self.path.display(),
                 offset = self.found.valid_bytes,
@@ -32,7 +32,7 @@ impl Segment {
                 "truncating a torn write at the end of the Raft log"
             );
         }
-        match self.is_prewritten(segment_bytes) {
+        match self.is_prewritten(config.segment_bytes) {
             true => self.erase().map_err(LogError::io("repair", &self.path)),
             false => self.cut().map_err(LogError::io("truncate", &self.path)),
         }
@@ -56,12 +56,11 @@ impl Segment {
     }
 
     /// Copies the torn bytes to a new file. None if the disk has no room for that.
-    fn keep_tail(&self, dir: &Path) -> Result<Option<PathBuf>, LogError> {
-        let volume = rustix::fs::statvfs(dir)
-            .map_err(std::io::Error::from)
-            .map_err(LogError::io("measure the free space of", dir))?;
-        let needed_bytes = self.found.torn_bytes as u64 + SPARE_BYTES;
-        if volume.f_blocks > 0 && volume.f_bavail.saturating_mul(volume.f_frsize) < needed_bytes {
+    fn keep_tail(&self, config: &LogConfig) -> Result<Option<PathBuf>, LogError> {
+        let dir = &config.dir;
+        let free_bytes =
+            (config.free_bytes)(dir).map_err(LogError::io("measure the free space of", dir))?;
+        if free_bytes < self.found.torn_bytes as u64 + SPARE_BYTES {
             return Ok(None);
         }
         let older = copies(dir).map_err(LogError::io("list", dir))?;

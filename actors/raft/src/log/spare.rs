@@ -134,7 +134,7 @@ impl Zeros {
     fn run(&self, chunks: &flume::Receiver<()>, status: &MemberStatus) {
         while !chunks.is_disconnected() {
             let is_due = chunks.recv_timeout(POLL) != Err(RecvTimeoutError::Timeout);
-            self.work(is_due, status.disk.has_room_for_spare.get());
+            self.work(is_due, status.disk.plan().has_room_for_spare);
         }
         self.work(false, false);
     }
@@ -183,7 +183,7 @@ impl Spare {
             return;
         };
         if (pace.lock()).is_ok_and(|mut it| it.earns_chunk(from, to, started.elapsed()))
-            && status.disk.has_room_for_spare.get()
+            && status.disk.plan().has_room_for_spare
             && let Some((chunks, _)) = self.thread.get_or_init(|| self.start(status.clone()))
         {
             let _is_behind = chunks.try_send(());

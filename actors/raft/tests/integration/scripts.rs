@@ -516,7 +516,8 @@ impl World {
                     .command(LeaderCommand::Successors(ranked.collect()));
             }
             kind @ ("pause-log" | "resume-log") => {
-                Writer::of(&self.status.disk).set_appends_paused(kind == "pause-log");
+                Writer::of(&self.status.disk)
+                    .amend(|plan| plan.appends_paused = kind == "pause-log");
             }
             "announces" => {
                 for name in std::iter::from_fn(|| args.next_pos()) {
@@ -536,7 +537,7 @@ impl World {
         match command.name.as_str() {
             "data" => {
                 let megabytes: u64 = args.next_pos().unwrap().parse()?;
-                Writer::of(&self.status.disk).set_data_bytes(Some(megabytes << 20));
+                Writer::of(&self.status.disk).amend(|plan| plan.data_bytes = Some(megabytes << 20));
             }
             // The peers with a current report, and their room for a snapshot in MiB.
             "reports" => {

@@ -4,7 +4,7 @@ use super::write::Kind;
 use crate::Api;
 use rusd_messages::{Overload, Seldom};
 use rusd_net::listen::memory::SMALL_BYTES;
-use rusd_process::MemoryUse;
+use rusd_process::{MemoryUse, Work};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_state::kv::footprint::Footprint;
@@ -29,7 +29,7 @@ impl Api {
             // It is read as a whole, and cut then.
             return self.range_bytes(request);
         }
-        let chunks = 1 + usize::from(MemoryUse::now().is_ample());
+        let chunks = 1 + usize::from(MemoryUse::now().allows(Work::ReadAhead));
         let bytes_max = chunks * 2 * self.context.limits.max_request_bytes;
         self.range_bytes(request).min(bytes_max)
     }

@@ -12,7 +12,7 @@ use crate::{Api, Caller, Context, Part, PartMemory, Rpc, check_reply};
 use futures_core::Stream;
 use rusd_messages::{Timed, operations};
 use rusd_net::listen::memory::{Reserved, Share};
-use rusd_process::MemoryUse;
+use rusd_process::{MemoryUse, Work};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_state::kv::listing::{Listing, is_listing};
@@ -51,7 +51,9 @@ impl Api {
     /// Whether a Range with a response of about `reply_bytes` should go to [`list`](Self::list). While memory is short
     /// it should not: a response that has begun cannot be rejected with etcd's error.
     pub fn is_list(request: &pb::RangeRequest, reply_bytes: usize) -> bool {
-        reply_bytes >= LIST_BYTES_MIN && is_listing(request) && MemoryUse::now().is_ample()
+        reply_bytes >= LIST_BYTES_MIN
+            && is_listing(request)
+            && MemoryUse::now().allows(Work::ReadAhead)
     }
 
     /// As [`range`](Self::range), in the parts of one message. `reserved` is the connection's memory for all of them.

@@ -7,7 +7,7 @@ use crate::auth::{Authorizer, Principal};
 use crate::reading::{Readers, Step};
 use crate::{Caller, Context};
 use bytes::Bytes;
-use rusd_process::MemoryUse;
+use rusd_process::{MemoryUse, Work};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_state::kv::stream::Pager;
@@ -104,7 +104,7 @@ impl Chunks {
     /// While memory is ample, the next chunk is read during the send. That takes a task: a stream whose client has
     /// stalled is not polled, and would keep its place among the reads.
     fn after_chunk(&self, pager: Pager) -> Source {
-        if !MemoryUse::now().is_ample() {
+        if !MemoryUse::now().allows(Work::ReadAhead) {
             return Source::Pager(pager);
         }
         let (reading, (mut sender, read)) = (self.read(pager), oneshot::channel());

@@ -23,6 +23,7 @@ use rusd_etcd_files::wal::{SEGMENT_BYTES, WalWriter, snap_file};
 use rusd_etcd_files::{Export, Progress, snapshot_of};
 use rusd_proto::release::Release;
 use rusd_raft::Identity;
+use rusd_storage::engine::Volume;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, BufWriter, Seek, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
@@ -300,10 +301,8 @@ impl Revert {
 
     fn check_space(&self, dir: Dir, needed: u64) -> Result<(), RevertError> {
         let path = self.dir(dir);
-        let volume = rustix::fs::statvfs(&path)
-            .map_err(std::io::Error::from)
-            .map_err(OfflineError::at(&path))?;
-        let available = volume.f_bavail.saturating_mul(volume.f_frsize);
+        let volume = Volume::of(&path).map_err(OfflineError::at(&path))?;
+        let available = volume.free_bytes;
         match needed <= available {
             true => Ok(()),
             false => Err(RevertError::NoSpace {

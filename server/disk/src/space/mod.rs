@@ -65,15 +65,15 @@ pub struct Verdict {
     /// The log that may be retained for a checkpoint.
     pub kept_bytes_max: u64,
     /// The log that may be retained for others while space is short.
-    pub retained_bytes_max: u64,
+    pub(crate) retained_bytes_max: u64,
     /// How far a follower's log may be ahead of what its engine has persisted.
-    pub unpersisted_bytes_max: u64,
+    pub(crate) unpersisted_bytes_max: u64,
     /// That limit is near. The engine may not persist by itself, because entries can be large and write little.
     pub wants_persist: bool,
     /// What a purge of the log may copy.
-    pub purge_bytes_max: u64,
+    pub(crate) purge_bytes_max: u64,
     /// The log may keep a spare segment.
-    pub has_room_for_spare: bool,
+    pub(crate) has_room_for_spare: bool,
 }
 
 /// See the module.
@@ -160,7 +160,7 @@ impl Usage {
 
     /// The largest snapshot that causes no shortage of space or memory. The new engine may take twice the size of its
     /// data. The key index of small records is larger than they are.
-    pub fn snapshot_room_bytes(&self, spare_memory_bytes: u64) -> u64 {
+    fn snapshot_room_bytes(&self, spare_memory_bytes: u64) -> u64 {
         let (wanted, _) = self.wanted_bytes(true);
         (self.storage.free_bytes.saturating_sub(wanted) / 2).min(spare_memory_bytes / 4)
     }

@@ -7,7 +7,7 @@
 //! | only a quorum with full members exists | appends into its reserve | are refused by every member |
 
 use super::{Space, Usage, Verdict};
-use rusd_messages::space::Refusal;
+use rusd_messages::space::{DiskPlan, Refusal};
 use std::time::Duration;
 
 /// The usual time between two measurements.
@@ -61,7 +61,7 @@ pub struct Plan {
     /// The log takes no entries, and this member does not lead.
     pub pauses_appends: bool,
     /// A write that finds no space waits for it. Otherwise it ends the process.
-    pub waits_for_space: bool,
+    pub(super) waits_for_space: bool,
     /// Set if writes that add data are refused.
     pub refusal: Option<Refusal>,
     /// The new budget.
@@ -74,6 +74,27 @@ pub struct Plan {
     pub pause: Duration,
     /// It is also due once so many more bytes are applied. Writes through other members spend no budget.
     pub applied_bytes_max: u64,
+}
+
+impl Plan {
+    /// What the rest of the member reads. `snapshot_memory_bytes` is the spare memory, or None if the member wants no
+    /// snapshot in place of the log.
+    pub fn published(&self, usage: &Usage, snapshot_memory_bytes: Option<u64>) -> DiskPlan {
+        let verdict = self.verdict;
+        DiskPlan {
+            short_of_space: self.lacks_room,
+            appends_paused: self.pauses_appends,
+            lacks_files: false,
+            waits_for_space: self.waits_for_space,
+            has_room_for_spare: verdict.has_room_for_spare,
+            retained_bytes_max: verdict.is_short.then_some(verdict.retained_bytes_max),
+            unpersisted_bytes_max: Some(verdict.unpersisted_bytes_max),
+            purge_bytes_max: Some(verdict.purge_bytes_max),
+            // Never 0, which would fit a peer that has reported no room.
+            data_bytes: Some(usage.logical_bytes.max(1)),
+            snapshot_room_bytes: snapshot_memory_bytes.map(|it| usage.snapshot_room_bytes(it)),
+        }
+    }
 }
 
 /// What a plan needs of the one before.

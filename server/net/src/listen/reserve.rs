@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use prometheus::{IntCounter, IntGauge};
 use rusd_messages::Seldom;
 use rusd_messages::metrics::{counter, gauge};
-use rusd_process::MemoryUse;
+use rusd_process::{MemoryUse, Work};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -147,7 +147,7 @@ impl Reserve {
             return Some(within(held));
         }
         if let Ok(held) = self.extra.clone().try_acquire_owned()
-            && MemoryUse::now().is_ample()
+            && MemoryUse::now().allows(Work::ExtraConnection)
         {
             return Some(within(held));
         }

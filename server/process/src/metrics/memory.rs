@@ -40,7 +40,7 @@ impl Collector for Memory {
             limit_bytes: limit,
         };
         let pressure = match memory.pressure() {
-            Pressure::None => 0,
+            Pressure::Ample | Pressure::None => 0,
             Pressure::Slowed => 1,
             Pressure::Rationed | Pressure::Full | Pressure::Critical => 2,
         };

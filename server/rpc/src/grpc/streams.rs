@@ -14,7 +14,7 @@ use http_body::Frame;
 use rusd_api::{Part, PartMemory};
 use rusd_net::listen::Bursts;
 use rusd_net::listen::memory::{Reserved, SMALL_BYTES, Share};
-use rusd_process::{MemoryUse, Pressure};
+use rusd_process::{MemoryUse, Work};
 use rusd_proto::EtcdError;
 use rusd_proto::error::REPLY_BYTES_MAX;
 use std::io::Write;
@@ -172,7 +172,9 @@ impl<S: Stream<Item = Result<Part<M>, EtcdError>> + Unpin, M: Records> Encoding<
         let memory: BoxFuture<'static, _> = match &part.memory {
             PartMemory::Own => Box::pin(share.hold(bytes)),
             // A client that reads its streams one after the other must not wait for those that it has not begun.
-            PartMemory::Shared if MemoryUse::now().is_ample() => Box::pin(std::future::ready(None)),
+            PartMemory::Shared if MemoryUse::now().allows(Work::UnpooledSharedEvents) => {
+                Box::pin(std::future::ready(None))
+            }
             PartMemory::Shared => Box::pin(share.hold(bytes.min(3 * PIECE_BYTES))),
             PartMemory::Reserved(reserved) => Box::pin(std::future::ready(Some(reserved.clone()))),
         };
@@ -276,7 +278,7 @@ impl<S: Stream<Item = Result<Part<M>, EtcdError>> + Unpin, M: Records> Encoding<
 
 /// Whether a message is sent at once. In the pool, it could wait behind stalled streams.
 fn skips_pool(bytes: usize, memory: impl FnOnce() -> MemoryUse) -> bool {
-    bytes <= TINY_BYTES || bytes <= SMALL_BYTES && memory().pressure() <= Pressure::Slowed
+    bytes <= TINY_BYTES || bytes <= SMALL_BYTES && memory().allows(Work::UnpooledSmallMessage)
 }
 
 fn put_prefix(frame: &mut BytesMut, is_compressed: bool, bytes: u64) -> Result<(), Status> {

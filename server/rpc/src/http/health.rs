@@ -461,9 +461,9 @@ mod tests {
         fails_with("slow_disk").await;
         world.raft.set_overrun(false);
         let disk = rusd_messages::Writer::of(&context.status.disk);
-        disk.set_appends_paused(true);
+        disk.amend(|plan| plan.appends_paused = true);
         fails_with("full_disk").await;
-        disk.set_appends_paused(false);
+        disk.amend(|plan| plan.appends_paused = false);
         let peers = rusd_messages::Writer::of(&context.status.peers);
         peers.set_awaited(vec![rusd_messages::MemberId(0xab)]);
         fails_with("[-]peer_links failed: no link in both directions with ab").await;

@@ -93,7 +93,7 @@ impl Process {
         let (log, now_ms) = ((tail, lineage), world.now_ms);
         let raft = Core::new(config, log, status.clone(), now_ms).unwrap();
         // The log is then not kept for lagging members.
-        rusd_messages::Writer::of(&status.disk).set_retained_bytes_max(Some(0));
+        rusd_messages::Writer::of(&status.disk).amend(|plan| plan.retained_bytes_max = Some(1));
         let stored = volume.state.published.members.iter().map(|it| it.id);
         let config = ParticipationConfig {
             member,

@@ -121,7 +121,8 @@ impl World {
     fn pause_log(&mut self, victim: MemberNumber, until_us: Micros) {
         if let Some(process) = &self.members[victim].process {
             self.host.mark("logs paused for a full disk");
-            rusd_messages::Writer::of(&process.status.disk).set_appends_paused(true);
+            rusd_messages::Writer::of(&process.status.disk)
+                .amend(|plan| plan.appends_paused = true);
             self.host.clock.at(until_us, Event::Repair(victim));
         }
     }
@@ -130,7 +131,8 @@ impl World {
     pub(super) fn repair(&mut self, member: MemberNumber) {
         self.members[member].disks.set_fault(None);
         if let Some(process) = &self.members[member].process {
-            rusd_messages::Writer::of(&process.status.disk).set_appends_paused(false);
+            rusd_messages::Writer::of(&process.status.disk)
+                .amend(|plan| plan.appends_paused = false);
         }
     }
 

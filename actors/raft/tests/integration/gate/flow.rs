@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn a_follower_with_little_disk_space_takes_entries_as_its_engine_persists_them() {
     let mut follower = Node::new(&[ME, 0xa2, 0xa3], 1);
-    Writer::of(&follower.status.disk).set_unpersisted_bytes_max(Some(50_000));
+    Writer::of(&follower.status.disk).amend(|plan| plan.unpersisted_bytes_max = Some(50_000));
     // Entry 4 cannot be persisted before it commits, so it does not hold up entry 5.
     for (index, commit, last) in [(4, 3, 4), (5, 5, 5), (6, 6, 5)] {
         follower.step(append(index, 1, 100_000, commit));
@@ -23,7 +23,7 @@ fn a_follower_with_little_disk_space_takes_entries_as_its_engine_persists_them()
 fn a_paused_follower_takes_no_entries_until_it_has_space() {
     let mut follower = Node::new(&[ME, 0xa2, 0xa3], 1);
     for (is_paused, last) in [(true, 3), (false, 4)] {
-        Writer::of(&follower.status.disk).set_appends_paused(is_paused);
+        Writer::of(&follower.status.disk).amend(|plan| plan.appends_paused = is_paused);
         follower.step(append(4, 1, 100, 3));
         assert_eq!(follower.disk.lock().last(), last);
     }
@@ -34,10 +34,10 @@ fn a_sole_leader_asks_for_the_tick_that_ends_its_pause() {
     let mut leader = Node::new(&[ME], 1);
     leader.tick();
     let (status, last) = (leader.status.clone(), leader.disk.lock().last());
-    Writer::of(&status.disk).set_lacks_files(true);
-    Writer::of(&status.disk).set_appends_paused(true);
+    Writer::of(&status.disk).amend(|plan| plan.lacks_files = true);
+    Writer::of(&status.disk).amend(|plan| plan.appends_paused = true);
     leader.tick();
-    Writer::of(&status.disk).set_appends_paused(false);
+    Writer::of(&status.disk).amend(|plan| plan.appends_paused = false);
     leader.propose(1, 10);
     assert_eq!(leader.disk.lock().last(), last);
     assert!(leader.core.next_tick_ms().unwrap() <= leader.now_ms + 100);

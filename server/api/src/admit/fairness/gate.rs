@@ -7,7 +7,7 @@ use super::{Bounds, Sample, Scheduler, Ticket};
 use crate::{ClientKey, ConnectionId};
 use rusd_messages::{Index, MemberStatus, MemoryBudget, Overload};
 use rusd_net::listen::memory::had_large_message;
-use rusd_process::Pressure;
+use rusd_process::{Pressure, Work};
 use rusd_proto::EtcdError;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
@@ -69,7 +69,8 @@ impl Gate {
     /// Admits a write if there is no contention.
     pub(super) fn try_enter(&self, weight: Weight) -> Option<Pass<'_>> {
         self.rations.refresh();
-        let is_held = self.is_held(Pressure::None) || self.has_unapplied_over(UNAPPLIED_MAX);
+        let is_held =
+            self.is_held(Work::ConcurrentWrites) || self.has_unapplied_over(UNAPPLIED_MAX);
         let ticket = self.lock().scheduler.admit(weight.cost, is_held)?;
         Some(self.pass(ticket))
     }
@@ -151,7 +152,7 @@ impl Gate {
     /// Reads the memory use, and what causes any pressure.
     fn review_memory(&self) -> Pressure {
         let pressure = self.rations.refresh();
-        if pressure > Pressure::None {
+        if !pressure.allows(Work::ConcurrentWrites) {
             let index_bytes = self.status.apply_load.index_bytes();
             self.rations.attribute(index_bytes, had_large_message());
         }
@@ -192,16 +193,18 @@ impl Gate {
         if self.has_unapplied_over(UNAPPLIED_MAX) {
             return true;
         }
-        if !self.is_held(Pressure::None) {
+        if !self.is_held(Work::ConcurrentWrites) {
             return false;
         }
         let in_flight = state.scheduler.status().in_flight;
-        let (window, tolerated) = match Arc::strong_count(&self.growing) {
-            1 => (SMALL_WINDOW_COST, Pressure::Critical),
-            _ if self.rations.is_transient() => (SMALL_WINDOW_COST, Pressure::Full),
-            _ => (1, Pressure::Slowed),
+        let (window, work) = match Arc::strong_count(&self.growing) {
+            1 => (SMALL_WINDOW_COST, Work::ShrinkingWrite),
+            _ if self.rations.is_transient() => {
+                (SMALL_WINDOW_COST, Work::SmallWriteBesideLargeMessages)
+            }
+            _ => (1, Work::GrowingWrite),
         };
-        in_flight >= window || self.is_held(tolerated)
+        in_flight >= window || self.is_held(work)
     }
 
     /// Whether more committed entries than these are unapplied. Raft's own figure is cheaper to read, but is stale
@@ -211,8 +214,8 @@ impl Gate {
         self.status.raft.applied().0 < needed && self.applied.borrow().0 < needed
     }
 
-    fn is_held(&self, tolerated: Pressure) -> bool {
-        self.status.apply_load.is_engine_behind() || self.rations.is_above(tolerated)
+    fn is_held(&self, work: Work) -> bool {
+        self.status.apply_load.is_engine_behind() || self.rations.stops(work)
     }
 
     fn now_us(&self) -> u64 {

@@ -3,7 +3,7 @@
 use super::scheduler::SMALL_COST_MAX;
 use crate::ConnectionId;
 use rusd_messages::{MemoryBudget, MemoryLimit, Seldom};
-use rusd_process::{MemoryUse, Pressure};
+use rusd_process::{MemoryUse, Pressure, Work};
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Mutex, PoisonError};
 
@@ -36,9 +36,9 @@ impl Rations {
         }
     }
 
-    /// Whether the last [`refresh`](Self::refresh) has found more pressure than `level`.
-    pub(super) fn is_above(&self, level: Pressure) -> bool {
-        self.pressure.load(Ordering::Relaxed) > level as u8
+    /// Whether the last [`refresh`](Self::refresh) has found too much pressure for `work`.
+    pub(super) fn stops(&self, work: Work) -> bool {
+        self.pressure.load(Ordering::Relaxed) > work.last_level() as u8
     }
 
     /// Decides what causes the present pressure.
@@ -60,13 +60,16 @@ impl Rations {
         cost: u64,
         now_us: u64,
     ) -> bool {
-        if pressure < Pressure::Rationed {
+        if pressure.allows(Work::GrowingWrite) {
             return true;
         }
-        if pressure < Pressure::Critical && cost <= SMALL_COST_MAX && self.is_transient() {
+        if pressure.allows(Work::SmallWriteBesideLargeMessages)
+            && cost <= SMALL_COST_MAX
+            && self.is_transient()
+        {
             return true;
         }
-        if pressure > Pressure::Rationed || cost > SMALL_COST_MAX {
+        if !pressure.allows(Work::RationedWrite) || cost > SMALL_COST_MAX {
             return false;
         }
         let mut rationed = self.rationed.lock().unwrap_or_else(PoisonError::into_inner);
@@ -83,7 +86,7 @@ impl Rations {
         let pressure = memory.pressure();
         self.pressure.store(pressure as u8, Ordering::Relaxed);
         let action = match pressure {
-            Pressure::None => return pressure,
+            Pressure::Ample | Pressure::None => return pressure,
             Pressure::Slowed => "slowing down",
             _ => "rejecting",
         };

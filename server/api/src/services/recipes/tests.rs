@@ -64,7 +64,7 @@ impl Member {
     fn set_full(&self, is_full: bool) {
         let status = &self.api.context().status;
         Writer::of(&status.raft).set_reads_are_local(!is_full);
-        Writer::of(&status.disk).set_appends_paused(is_full);
+        Writer::of(&status.disk).amend(|plan| plan.appends_paused = is_full);
     }
 
     fn set_peer(&self, mark: Option<u64>) {

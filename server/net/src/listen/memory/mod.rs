@@ -26,7 +26,7 @@ pub use sending::{Reserved, Sending};
 
 use pool::{Limits, Part, Pool};
 use rusd_messages::{ClientBudget, Overload};
-use rusd_process::{MemoryUse, Pressure};
+use rusd_process::{MemoryUse, Work};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -164,7 +164,7 @@ impl Share {
         let calls_max = self.all.calls_max;
         let has_room = match own < FEW_CALLS {
             true => open < calls_max + calls_max / 8,
-            false => open < calls_max && !MemoryUse::now().is_critical(),
+            false => open < calls_max && MemoryUse::now().allows(Work::CallOfBusyConnection),
         };
         if has_room { Ok(call) } else { Err(Full) }
     }
@@ -180,11 +180,10 @@ impl Share {
     }
 
     async fn admit_to(&self, part: &Part, bytes: usize) -> Result<Held, Full> {
-        // A request that waits holds the window of its stream.
         let patience = match MemoryUse::now().pressure() {
-            Pressure::None | Pressure::Slowed => PATIENCE,
-            Pressure::Rationed | Pressure::Full => Duration::ZERO,
-            Pressure::Critical => return part.refuse(),
+            level if level.allows(Work::WaitingRequest) => PATIENCE,
+            level if level.allows(Work::LargeRequest) => Duration::ZERO,
+            _ => return part.refuse(),
         };
         self.take(part, bytes, patience).await
     }

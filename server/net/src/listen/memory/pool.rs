@@ -3,7 +3,7 @@
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 use rusd_messages::metrics::{counters, gauges};
 use rusd_messages::{Clock, Overload};
-use rusd_process::{MemoryUse, Pressure};
+use rusd_process::{MemoryUse, Work};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -172,9 +172,9 @@ impl Pool {
         let needed_bytes = held_bytes.saturating_add(bytes) as u64;
         let memory = MemoryUse::now();
         let always_bytes = match memory.pressure() {
-            Pressure::None | Pressure::Slowed => self.limits.always_bytes,
-            Pressure::Rationed => self.limits.always_bytes / 4,
-            Pressure::Full | Pressure::Critical => 0,
+            level if level.allows(Work::MessagesBeyondSpare) => self.limits.always_bytes,
+            level if level.allows(Work::FewMessagesBeyondSpare) => self.limits.always_bytes / 4,
+            _ => 0,
         };
         held_bytes <= always_bytes || needed_bytes <= memory.spare_bytes()
     }
