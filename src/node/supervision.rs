@@ -162,7 +162,7 @@ fn space(
     move || {
         let limits = tunable.load();
         Space {
-            used_bytes: views.peek().sizes().used_bytes(),
+            used_bytes: views.peek().sizes().counted_bytes(),
             quota_bytes: limits.quota_bytes,
             clear_percent: limits.nospace_clear_percent.filter(|_| disk.has_room()),
         }

@@ -344,6 +344,46 @@ async fn w_07_a_slow_watcher_outlasts_a_compaction_and_does_not_delay_a_physical
 }
 
 #[tokio::test]
+async fn a_stalled_download_raises_no_alarm_and_ends_once_its_history_exceeds_the_quota() {
+    const QUOTA_MIB: usize = 12;
+    const LIVE_MIB: u8 = 8;
+    let directory = tempfile::tempdir().unwrap();
+    let quota = format!("--quota-backend-bytes={}", QUOTA_MIB * MIB);
+    let mut server = Server::start(directory.path(), &Options::args(&[&quota]));
+    let mut client = server.client().await;
+    for key in 1..=LIVE_MIB {
+        client.put([key], vec![key; MIB], None).await.unwrap();
+    }
+    let path = "/etcdserverpb.Maintenance/Snapshot";
+    let (response, mut body) = call(&mut connect(&server).await, path);
+    body.send_data(message(&[]), true).unwrap();
+    let mut download = response.await.unwrap().into_body();
+    let first = download.data().await.unwrap().unwrap();
+
+    for _ in 0..QUOTA_MIB {
+        let put = client.put([1], vec![0; MIB], None).await.unwrap();
+        let revision = put.header().unwrap().revision();
+        client.compact(revision, None).await.unwrap();
+        let is_uncounted = async {
+            while client.status().await.unwrap().db_size() >= (i64::from(LIVE_MIB) + 1) << 20 {}
+        };
+        let is_uncounted = tokio::time::timeout(PATIENCE, is_uncounted).await;
+        is_uncounted.expect("the compacted value leaves the reported size");
+    }
+    server.wait_for_log("ended a slow reader");
+
+    let mut next = Some(first);
+    while let Some(data) = next {
+        let window = download.flow_control();
+        window.release_capacity(data.len()).unwrap();
+        next = download.data().await.transpose().unwrap();
+    }
+    let trailers = download.trailers().await.unwrap().unwrap();
+    let error = trailers["grpc-message"].to_str().unwrap();
+    assert!(error.contains("ended%20this%20download"), "{error}");
+}
+
+#[tokio::test]
 async fn p5_a_list_whose_client_stalls_holds_up_no_compaction_and_comes_whole() {
     use prost::Message;
     use rusd_proto::etcdserverpb::{RangeRequest, RangeResponse};

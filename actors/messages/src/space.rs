@@ -18,6 +18,8 @@ pub struct DiskPlan {
     pub retained_bytes_max: Option<u64>,
     /// A follower takes no more entries while the storage engine has not persisted so many bytes of them.
     pub unpersisted_bytes_max: Option<u64>,
+    /// What may still be written before the storage's disk is full, once housekeeping has given way.
+    pub room_bytes: Option<u64>,
     /// What a purge of the log may copy.
     pub purge_bytes_max: Option<u64>,
     /// The size of the data and its history, before compression.

@@ -219,10 +219,11 @@ receive! { ticking Mvcc:
         actor.apply(message.entries);
     };
     CompactStep => |actor, step, _context| {
-        if actor.links.status.disk.plan().is_short() || !(actor.links.has_memory_for_history)() {
-            actor.links.demand.holds().end_compactions();
-        }
+        let lacks_memory = !(actor.links.has_memory_for_history)();
+        actor.core.set_resources(actor.links.status.disk.plan(), lacks_memory);
         actor.drive(|core, effects| core.compact_step(step.max_records, effects));
+        let kept_bytes = actor.publications.views.peek().sizes().kept_bytes;
+        metrics::KEPT_HISTORY.set(kept_bytes.cast_signed());
         actor.defragment();
     };
     EngineWrote => |actor, wrote, _context| {

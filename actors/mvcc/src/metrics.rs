@@ -48,6 +48,11 @@ metrics! {
         "etcd_mvcc_db_total_size_in_use_in_bytes",
         "Logical size of the database in use.",
     );
+    /// Compacted history that waits for readers.
+    KEPT_HISTORY: IntGauge = gauge(
+        "rusd_history_kept_bytes",
+        "Compacted history that is kept for slow readers. It does not count against the quota.",
+    );
     /// Live keys.
     KEYS: IntGauge = gauge("etcd_debugging_mvcc_keys_total", "Live keys.");
     /// Records, history included.

@@ -13,6 +13,10 @@ pub trait Pinned: Clone {
     fn index(&self) -> Index;
     /// Whether the state lists this member.
     fn has_member(&self, member: MemberId) -> bool;
+    /// Whether the state machine has ended the pin. No page can be read from it then.
+    fn is_ended(&self) -> bool {
+        false
+    }
 }
 
 impl Pinned for Arc<Pin> {
@@ -22,6 +26,10 @@ impl Pinned for Arc<Pin> {
 
     fn has_member(&self, member: MemberId) -> bool {
         Pin::has_member(self, member)
+    }
+
+    fn is_ended(&self) -> bool {
+        Pin::is_ended(self)
     }
 }
 
@@ -56,6 +64,7 @@ impl<P: Pinned> Pins<P> {
             true => pin.index() >= request.index && pin.has_member(request.member),
             false => pin.index() == request.index,
         };
+        self.held.retain(|_, it| !it.pin.is_ended());
         if request.is_first {
             // A member that keeps restarting its transfer must not hold an old pin forever.
             self.held.remove(&request.member);
@@ -96,7 +105,8 @@ impl<P: Pinned> Pins<P> {
     /// Releases the pins that have expired.
     pub fn tick(&mut self, now_ms: u64) {
         self.now_ms = now_ms;
-        self.held.retain(|_, it| it.until_ms > now_ms);
+        self.held
+            .retain(|_, it| it.until_ms > now_ms && !it.pin.is_ended());
     }
 
     /// The earliest time at which a tick may do something, unless another input comes first.

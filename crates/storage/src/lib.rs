@@ -54,8 +54,8 @@ pub use key_range::KeyRange;
 pub use mvcc::{
     Applied, BulkDelete, Change, Change as Event, ChangeKind, CompactStep, CompactionHash,
     CrcCache, Estimate, HashKv, Hashing, HistoryPage, LogPosition, MvccOptions, MvccStore,
-    PinnedView, RangeResult, ReadAt, ReadGuard, ReadView, SealedBatch, Sizes, TxnEnd, Views,
-    WriteTxn, check_entry,
+    PinnedView, RangeResult, ReadAt, ReadGuard, ReadView, SealedBatch, Sizes, SlowReader, TxnEnd,
+    Views, WriteTxn, check_entry,
 };
 pub use record::Record;
 pub use revision::{At, MainRevision, RecordRevision, Revision};

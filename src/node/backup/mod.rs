@@ -277,7 +277,9 @@ impl Member for LiveMember {
         Ok(base::Source {
             time_ms: unix_ms(),
             digest: self.digest(pin.index()),
-            snapshot: pin.into_snapshot(),
+            snapshot: pin
+                .into_snapshot()
+                .for_reader(rusd_storage::SlowReader::Backup),
         })
     }
 

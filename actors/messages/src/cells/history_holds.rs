@@ -16,8 +16,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub const HOLD_MS: u64 = 10_000;
 /// The same for a hold after a compaction.
 const COMPACTION_HOLD_MS: u64 = 60_000;
-/// Above this share of the storage quota, a compaction keeps nothing for slow watchers.
-const QUOTA_PERCENT_MAX: u64 = 80;
 /// Further revisions extend the newest hold.
 const HOLDS_MAX: usize = 1024;
 
@@ -127,7 +125,7 @@ impl HistoryHolds {
         self.lock().oldest_after_compactions()
     }
 
-    /// Ends the holds after compactions, because their space is needed. Returns whether one has kept anything.
+    /// State machine: ends the holds after compactions, because their space is needed. Returns whether one has kept anything.
     pub fn end_compactions(&self) -> bool {
         let mut state = self.lock();
         let kept_from = state.oldest_after_compactions();
@@ -140,10 +138,9 @@ impl HistoryHolds {
         self.lock().quota_bytes = quota_bytes;
     }
 
-    /// State machine: whether a store of this size is too close to its quota for holds after compactions.
-    pub fn is_near_quota(&self, used_bytes: u64) -> bool {
-        let quota_bytes = self.lock().quota_bytes;
-        quota_bytes.is_some_and(|quota| used_bytes > quota / 100 * QUOTA_PERCENT_MAX)
+    /// State machine: the storage quota.
+    pub fn quota_bytes(&self) -> Option<u64> {
+        self.lock().quota_bytes
     }
 
     /// State machine: ends the holds that have lasted too long.

@@ -28,7 +28,7 @@ impl Defragmentations {
 impl Core {
     pub(crate) fn request_defragmentation(&mut self, caller: Caller) {
         caller.wait_with(&mut self.defragmentations.waiting);
-        if self.hub.end_compaction_holds() {
+        if self.release_for_defragmentation() {
             self.defragmentations.note_progress(self.now_ms);
         }
     }

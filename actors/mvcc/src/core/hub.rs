@@ -4,10 +4,11 @@
 //! happened just before its first stream opened.
 
 use super::Effect;
+use rusd_messages::cells::history_holds::HistoryHolds;
 use rusd_messages::cells::watch_demand::KeySpan;
 use rusd_messages::watch::{Committed, Lagged, RevisionEvents, WatchDemand};
 use rusd_proto::ids::Revision;
-use rusd_storage::{ReadAt, ReadView, Views};
+use rusd_storage::{ReadAt, Views};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -95,38 +96,27 @@ impl Hub {
         }
     }
 
+    pub(super) fn holds(&self) -> &HistoryHolds {
+        self.demand.holds()
+    }
+
     /// Keeps what a compaction at `revision` would remove, until the hub says what it needs. Readers must not have
-    /// seen the compaction yet. A physical one ends those holds instead, whichever member has its caller.
-    pub(super) fn hold_compacted(&self, revision: i64, is_physical: bool) {
-        let (holds, before) = (
-            self.demand.holds(),
-            self.views.peek().compacted_revision().0,
-        );
-        match is_physical {
-            true => _ = self.end_compaction_holds(),
-            false => holds.open_compaction(before.max(1)..=revision),
-        }
+    /// seen the compaction yet.
+    pub(super) fn hold_compacted(&self, revision: i64) {
+        let before = self.views.peek().compacted_revision().0;
+        self.holds().open_compaction(before.max(1)..=revision);
         self.update_hold();
     }
 
     /// Returns whether a hold after a compaction has kept anything.
     pub(super) fn end_compaction_holds(&self) -> bool {
-        self.demand.holds().end_compactions()
-    }
-
-    /// Keeps nothing for slow watchers if the store `needs_space`, or is near its quota.
-    pub(super) fn before_removal(&self, needs_space: impl FnOnce(&ReadView) -> bool) {
-        let (holds, view) = (self.demand.holds(), self.views.load());
-        if holds.kept_from().is_some()
-            && (holds.is_near_quota(view.sizes().used_bytes()) || needs_space(&view))
-        {
-            holds.end_compactions();
-        }
+        let has_kept = self.holds().end_compactions();
         self.update_hold();
+        has_kept
     }
 
     /// Keeps the events that watchers have yet to read, and the revision before them for `prev_kv`.
-    fn update_hold(&self) {
+    pub(super) fn update_hold(&self) {
         let oldest = self.demand.holds().oldest();
         self.views
             .hold_for_watches(oldest.map(|it| Revision(it).previous()));

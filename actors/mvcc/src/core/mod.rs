@@ -22,6 +22,7 @@ pub mod batching;
 mod bulk;
 mod defragment;
 mod effect;
+mod history;
 mod hub;
 mod index;
 mod outbox;
@@ -75,6 +76,7 @@ pub struct Core {
     revision_unreported: bool,
     /// Callers of compactions who wait for the physical removal.
     physical_compactions: Vec<Reply<ApplyResult>>,
+    history: history::History,
     defragmentations: defragment::Defragmentations,
     /// Credits through this entry are held back until the engine has caught up.
     withheld_through: Option<Index>,
@@ -90,12 +92,13 @@ pub struct Core {
 impl Core {
     /// Takes over a machine as it was found on disk. Its first input is [`restored`](Self::restored).
     pub fn new(
-        machine: StateMachine,
+        mut machine: StateMachine,
         live_leases: Arc<LiveLeases>,
         tokens: Arc<SimpleTokens>,
         demand: Arc<WatchDemand>,
         budget: &MemoryBudget,
     ) -> Self {
+        history::count_found(&mut machine);
         Self {
             hub: Hub::new(demand, machine.views()),
             machine,
@@ -107,6 +110,7 @@ impl Core {
             index: IndexEstimate::new(budget),
             revision_unreported: false,
             physical_compactions: Vec::new(),
+            history: Default::default(),
             defragmentations: Default::default(),
             withheld_through: None,
             unwritten_bytes_max: budget.store.unwritten,
@@ -317,7 +321,7 @@ impl Core {
                     rejected: change.is_none(),
                 }),
                 Change::Compacted { revision, physical } => {
-                    self.hub.hold_compacted(revision.0, physical);
+                    self.keep_after_compaction(revision.0, physical);
                     outbox.compacted = Some(revision.0);
                     waits_for_removal = physical;
                     outbox.hash = self.machine.take_compaction_hash().or(outbox.hash.take());
@@ -402,11 +406,7 @@ impl Core {
 
     /// Removes up to `max_records` superseded records, or looks for as many.
     pub fn compact_step(&mut self, max_records: usize, effects: &mut Vec<Effect>) {
-        let machine = &self.machine;
-        self.hub.before_removal(|view| {
-            machine.alarms().has(AlarmType::Nospace)
-                || machine.policy_view().load().is_near_history_bound(view)
-        });
+        self.before_removal();
         let step = match self.compaction_awaits_bulk_delete() {
             true => Ok(Default::default()),
             false => self.machine.compact_step(max_records),
@@ -419,13 +419,17 @@ impl Core {
         if step.removed > 0 || step.finished {
             self.machine.seal();
         }
+        let has_counted = step.blocked && self.while_blocked(max_records);
         if step.found > 0 || step.removed > 0 || step.finished {
             self.defragmentations.note_progress(self.now_ms);
             // What was only found is published too: an old view would hold on to the index as it was.
             self.publish(effects);
             self.write_out(effects);
+        } else if has_counted {
+            self.publish(effects);
         }
         if step.finished && !self.physical_compactions.is_empty() {
+            self.after_removal();
             let waiting = std::mem::take(&mut self.physical_compactions);
             let done = || Ok(ApplyReply::Compact(Default::default()));
             let replies = waiting.into_iter().map(|reply| (reply, done()));

@@ -37,6 +37,7 @@ impl Core {
     ) {
         // Any of them may have ended in the entries that this member will never see.
         self.tokens.sign_out_all();
+        super::history::count_found(&mut machine);
         machine.succeed(&self.machine, last_read);
         let older = std::mem::replace(&mut self.machine, machine);
         self.is_frozen = false;

@@ -26,6 +26,7 @@ mod state_machine {
         credits_wait_for_an_engine_that_is_far_behind
         previous_records_are_read_ahead
         restart_passes_over_what_was_applied
+        slow_readers_keep_history_outside_the_quota
         stop_hands_over_what_is_left
         the_compactor_learns_the_revision_at_a_tick
         w_07_a_compaction_keeps_history_for_slow_watchers

@@ -7,7 +7,7 @@ use prost::Message;
 use rusd_proto::etcdserverpb::{self as pb, request_op};
 use rusd_proto::rusdpb::{HistoryBoundEntry, Quota};
 use rusd_proto::{Code, EtcdError};
-use rusd_storage::{At, KeyRange, RangeSize, ReadAt, ReadView};
+use rusd_storage::{At, RangeSize, ReadAt, ReadView};
 
 use super::quota::{requests, touched};
 use super::{Policies, Request, error, subject};
@@ -111,14 +111,6 @@ fn measure(reader: &impl ReadAt, prefix: &[u8], request: Request<'_>) -> (u64, u
     }
 }
 
-impl Policies {
-    /// Whether the history of any prefix takes more than half of its `max_history_bytes`.
-    pub fn is_near_history_bound(&self, view: &ReadView) -> bool {
-        let size = |prefix: &bytes::Bytes| view.size(&KeyRange::prefix(prefix.clone()));
-        (self.history_bounds.iter()).any(|(prefix, max)| size(prefix).history_bytes > max / 2)
-    }
-}
-
 impl Write {
     /// Checks it also for a quota in dry-run mode. `space` is None if the cluster has no quota.
     pub fn check(
@@ -128,7 +120,7 @@ impl Write {
         space: Option<Space>,
     ) -> Result<(), EtcdError> {
         let quota = &policies.quotas()[self.quota];
-        let size = || view.size(&KeyRange::prefix(quota.prefix.clone()));
+        let size = || view.counted_size(&quota.prefix);
         let cause = self.over_bound(policies.max_history_bytes(&quota.prefix), size);
         let Some(cause) = cause.or_else(|| self.over_allowance(quota, space?, size)) else {
             return Ok(());
@@ -173,30 +165,5 @@ impl Write {
                  {history} bytes, where {allowed} are allowed; compact the history, or raise --quota-backend-bytes"
             )
         })
-    }
-}
-
-#[cfg(test)]
-#[allow(clippy::unwrap_used)]
-mod tests {
-    use super::*;
-    use rusd_storage::{MvccOptions, MvccStore, engine::Memory};
-
-    #[test]
-    fn only_its_own_history_takes_a_prefix_near_its_bound() {
-        let mut store =
-            MvccStore::open(std::sync::Arc::new(Memory::new()), MvccOptions::default()).unwrap();
-        let policies = Policies {
-            history_bounds: [("/a/".into(), 3_000)].into(),
-            ..Policies::default()
-        };
-        let is_near = ["/b/", "/b/", "/b/", "/a/", "/a/", "/a/"].map(|key| {
-            let mut txn = store.begin();
-            txn.put(key.as_bytes(), &[0; 1_000], 0);
-            txn.end();
-            store.publish();
-            policies.is_near_history_bound(&store.views().load())
-        });
-        assert_eq!(is_near, [false, false, false, false, false, true]);
     }
 }

@@ -18,7 +18,9 @@ use rusd_proto::ids::{Index, MemberId};
 use rusd_storage::engine::{Engine, EngineError, Tree};
 pub use rusd_storage::mvcc::Cursor;
 use rusd_storage::mvcc::{Census, IndexRoom, Snapshot};
-use rusd_storage::{At, MvccOptions, MvccStore, PinnedView, StorageError, StorageResult};
+use rusd_storage::{
+    At, MvccOptions, MvccStore, PinnedView, SlowReader, StorageError, StorageResult,
+};
 use thiserror::Error;
 
 use self::file::PinnedFile;
@@ -77,7 +79,7 @@ impl Pinning {
     /// `engine` has that now, and nothing later.
     pub fn complete(self, engine: &Arc<dyn Engine>) -> StorageResult<Pin> {
         Ok(Pin {
-            snapshot: Snapshot::new(self.view, engine)?,
+            snapshot: Snapshot::new(self.view, engine)?.for_reader(SlowReader::Member),
             digest: self.digest,
             members: self.members,
             file: None,
@@ -102,6 +104,11 @@ impl Pin {
     /// Its records.
     pub fn into_snapshot(self) -> Snapshot {
         self.snapshot
+    }
+
+    /// Whether the pin was ended, because the history that it kept had to be removed.
+    pub fn is_ended(&self) -> bool {
+        self.snapshot.is_ended()
     }
 
     /// Whether a member belonged to the cluster then. It is of no use to others.

@@ -29,6 +29,7 @@ mod covered;
 mod deleted;
 mod extremes;
 mod fields;
+mod garbage;
 mod liveness_log;
 mod load;
 mod node;

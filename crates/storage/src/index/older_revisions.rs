@@ -305,6 +305,16 @@ impl OlderRevisions {
         self.shards[shard].read().cells[cell].as_slice().len()
     }
 
+    /// Lends the older revisions of a key, the oldest first.
+    pub(super) fn read<T>(&self, id: Older, read: impl FnOnce(&[OlderRevision]) -> T) -> T {
+        if id.is_none() {
+            return read(&[]);
+        }
+        let (shard, cell) = place(id);
+        let shard = self.shards[shard].read();
+        read(shard.cells.get(cell).map_or(&[], Cell::as_slice))
+    }
+
     /// The newest revision not above `at`.
     pub(super) fn find(&self, id: Older, at: Revision) -> Option<OlderRevision> {
         if id.is_none() {

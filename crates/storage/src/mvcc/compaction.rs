@@ -113,6 +113,7 @@ impl MvccStore {
             self.removal.collect(records, found_all, self.collected_max);
         }
         let removed = self.removal.take(max_records, self.logical_bytes);
+        let bytes_before = self.logical_bytes;
         for record in &removed {
             let (key, length) = record.revision.engine_key(record.tombstone);
             self.logical_bytes = self
@@ -124,11 +125,13 @@ impl MvccStore {
             *largest = record.record_bytes.max(*largest);
         }
         self.removal.stepped(self.logical_bytes);
+        self.kept.removed(bytes_before - self.logical_bytes);
         let left_since = self.index.garbage_since();
         let removed_all_found = self.removal.is_empty() && !self.removal.has_due(floor);
         let finished = removed_all_found && floor == self.compacted && left_since > self.compacted;
         if finished {
             self.compact_finished = self.compacted;
+            self.kept = Default::default();
             meta::put_compact_finished(&mut self.pending, self.compacted);
         }
         Ok(CompactStep {

@@ -19,7 +19,8 @@
 //! does take things away, stays below registered readers and tells the others when it was faster ([`ReadAt`]).
 //!
 //! Files: `txn` writes, `read` and `view` read, `ring` holds recent records, `history` and `hash` page through
-//! all of them, `compaction` and `pins` remove, `compaction_hash` hashes before a removal and `kept_hashes` keeps the
+//! all of them, `compaction` and `pins` remove, `kept` counts what pins keep from removal,
+//! `compaction_hash` hashes before a removal and `kept_hashes` keeps the
 //! results, `opened` reads what an engine holds, `shared` is what writer and readers have in common, `meta` what is
 //! stored about the store itself, and `embedded` is the store without a server. `read` knows none of its three readers:
 //! each implements `Readable`. `snapshot` is all of a store, for another one. `bulk` deletes very many keys, and `page`
@@ -36,6 +37,7 @@ mod embedded;
 mod hash;
 mod history;
 mod indexed;
+mod kept;
 mod kept_hashes;
 mod memory;
 mod meta;
@@ -74,7 +76,7 @@ pub use kept_hashes::HashKv;
 pub use memory::{IndexBuild, IndexMemory, IndexRoom};
 pub use meta::{META_KEYS, stored_position};
 pub use opened::check_entry;
-pub use pins::ReadGuard;
+pub use pins::{ReadGuard, SlowReader};
 pub use read::{Estimate, ReadAt};
 pub use scrub::Scrub;
 pub use snapshot::{Cursor, Snapshot, SnapshotPage, Standing};
@@ -136,21 +138,28 @@ pub struct Sizes {
     pub records: u64,
     /// What the records of other trees count for: whoever writes them says so, with [`MvccStore::count_others`].
     pub other_bytes: u64,
+    /// The part of `logical_bytes` that is compacted, and whose removal has had to wait for readers.
+    pub kept_bytes: u64,
 }
 
 /// What an empty database is said to take: a page.
 const EMPTY_BYTES: u64 = 4096;
 
 impl Sizes {
-    /// What counts against a quota.
+    /// All that is stored.
     pub fn used_bytes(&self) -> u64 {
         self.logical_bytes.saturating_add(self.other_bytes)
+    }
+
+    /// What counts against a quota.
+    pub fn counted_bytes(&self) -> u64 {
+        self.used_bytes().saturating_sub(self.kept_bytes)
     }
 
     /// What clients are told, for all of it and for what is in use: what compaction frees is free at once. Never 0, as
     /// etcd's never is, for they divide by it (`etcdctl endpoint status` does).
     pub fn reported_bytes(&self) -> u64 {
-        self.used_bytes().saturating_add(EMPTY_BYTES)
+        self.counted_bytes().saturating_add(EMPTY_BYTES)
     }
 }
 
@@ -209,6 +218,7 @@ pub struct MvccStore {
     compaction_hash: Option<CompactionHash>,
     /// What compaction has still to remove from the engine.
     removal: Removal,
+    kept: kept::Kept,
     /// The most records that it collects at once.
     collected_max: usize,
     applied: LogPosition,
@@ -291,6 +301,7 @@ impl MvccStore {
             compact_finished: opened.meta.compact_finished.unwrap_or(NEVER_COMPACTED),
             compaction_hash: None,
             removal: opened.removal,
+            kept: kept::Kept::default(),
             collected_max: removal::COLLECTED_MAX,
             applied: opened.meta.applied,
             logical_bytes: opened.logical_bytes,
@@ -452,6 +463,7 @@ impl MvccStore {
             keys,
             records: self.records,
             other_bytes: self.other_bytes,
+            kept_bytes: self.kept.bytes,
         }
     }
 

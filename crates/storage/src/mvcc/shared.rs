@@ -1,8 +1,10 @@
 //! What the writer and all readers of one store share.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use rusd_proto::ids::Revision;
 
@@ -26,6 +28,8 @@ pub(super) struct Shared {
     pub pins: Arc<Pins>,
     /// See [`Views::hold_for_watches`](super::Views::hold_for_watches).
     pub watch_hold: Mutex<Option<ReadGuard>>,
+    /// The bytes of kept records under each prefix, as of the last [count](super::MvccStore::count_kept).
+    pub kept_by_prefix: Mutex<BTreeMap<Bytes, u64>>,
     pub hashes: CompactionHashes,
     /// Of a store that another has replaced: dropped with its last view.
     pub last_read: OnceLock<Box<dyn Send + Sync>>,
@@ -45,6 +49,7 @@ impl Shared {
             ring: RwLock::new(Ring::new(revision, ring_bytes)),
             pins: Arc::new(pins),
             watch_hold: Mutex::default(),
+            kept_by_prefix: Mutex::default(),
             hashes: CompactionHashes::default(),
             last_read: OnceLock::new(),
         }

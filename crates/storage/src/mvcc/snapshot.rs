@@ -14,7 +14,7 @@ use rusd_proto::ids::Revision;
 
 use super::hash::PartialHash;
 use super::shared::damaged_key;
-use super::{LogPosition, MvccStore, PinnedView, Sizes, meta};
+use super::{LogPosition, MvccStore, PinnedView, Sizes, SlowReader, meta};
 use crate::engine::{Direction, Engine, EngineError, Tree, WriteBatch};
 use crate::error::{StorageError, StorageResult};
 use crate::record::Fields;
@@ -65,7 +65,7 @@ impl Standing {
     }
 }
 
-/// See the module. Physical compaction of later revisions waits while it lives.
+/// See the module. Physical compaction of later revisions waits while it lives, unless the store's writer ends its pin.
 pub struct Snapshot {
     view: PinnedView,
     /// All records below `kv_rev`, which is the last tree.
@@ -89,6 +89,18 @@ impl Snapshot {
             small_trees,
             engine: Arc::downgrade(engine),
         })
+    }
+
+    /// Says who reads it. That decides how early its pin is ended.
+    #[must_use]
+    pub fn for_reader(mut self, reader: SlowReader) -> Self {
+        self.view = self.view.for_reader(reader);
+        self
+    }
+
+    /// Whether its pin was ended. Every read then fails with [`Superseded`](StorageError::Superseded).
+    pub fn is_ended(&self) -> bool {
+        self.view.check().is_err()
     }
 
     /// The last entry of the log that is part of it.
@@ -155,6 +167,7 @@ impl Snapshot {
                 false => ControlFlow::Break(()),
             }
         })?;
+        self.view.check()?;
         let hash = Some(hash.hash);
         taken.map(|()| (Cursor { key, hash }, bytes < bytes_max))
     }

@@ -6,7 +6,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use rusd_proto::ids::Revision;
 
-use super::pins::ReadGuard;
+use super::pins::{ReadGuard, SlowReader};
 use super::read::{Readable, Reading};
 use super::shared::Shared;
 use super::{HashKv, Hashing, LogPosition, Sizes};
@@ -121,17 +121,37 @@ impl Views {
 }
 
 /// A view that stays readable, from the revision on that was registered, for as long as anybody holds it.
+/// The pin of a [slow reader](Self::for_reader) can end earlier.
 #[derive(Clone)]
 pub struct PinnedView {
     view: Arc<ReadView>,
-    _guard: Arc<ReadGuard>,
+    guard: Arc<ReadGuard>,
 }
 
 impl PinnedView {
     pub(super) fn new(view: Arc<ReadView>, guard: ReadGuard) -> Self {
         Self {
             view,
-            _guard: Arc::new(guard),
+            guard: Arc::new(guard),
+        }
+    }
+
+    /// Lets the store's writer end the pin. Reads of keys then fail as on a view without a pin. Reads of history must
+    /// be followed by [`check`](Self::check).
+    #[must_use]
+    pub fn for_reader(mut self, reader: SlowReader) -> Self {
+        // There is no new guard only if the pin has been ended already.
+        if let Some(guard) = self.guard.for_reader(reader) {
+            self.guard = Arc::new(guard);
+        }
+        self
+    }
+
+    /// Fails with [`Superseded`](StorageError::Superseded) if the pin was ended. What was read may then be incomplete.
+    pub fn check(&self) -> StorageResult<()> {
+        match self.guard.is_ended() {
+            true => Err(StorageError::Superseded),
+            false => Ok(()),
         }
     }
 }
@@ -176,6 +196,17 @@ impl ReadView {
     /// What a range holds as of this view, with its history. Takes O(log n).
     pub fn size(&self, range: &KeyRange) -> RangeSize {
         self.index.size(range)
+    }
+
+    /// As [`size`](Self::size) of a quota's prefix, without the history that is [kept](Sizes::kept_bytes) for readers.
+    pub fn counted_size(&self, prefix: &Bytes) -> RangeSize {
+        let mut size = self.size(&KeyRange::prefix(prefix.clone()));
+        if self.sizes.kept_bytes > 0 {
+            let kept = self.shared.kept_by_prefix.lock().get(prefix).copied();
+            let kept = kept.unwrap_or(0).min(self.sizes.kept_bytes);
+            size.history_bytes = size.history_bytes.saturating_sub(kept);
+        }
+        size
     }
 
     /// The children of `prefix` with their sizes, from the key `from` on. Each takes O(log n).

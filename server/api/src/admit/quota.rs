@@ -33,7 +33,7 @@ impl Quota<'_> {
         rule: impl Fn(&Rights<'_>) -> Result<(), EtcdError> + Sync,
     ) -> Result<Admitted<'d>, EtcdError> {
         let quota = self.consensus().limits().tunable.load().quota_bytes;
-        let used_bytes = self.consensus().views().peek().sizes().used_bytes();
+        let used_bytes = self.consensus().views().peek().sizes().counted_bytes();
         if quota.is_none_or(|quota| quota::fits(cost_bytes, used_bytes, quota)) {
             if let Some(admitted) = disk.take(cost_bytes) {
                 return Ok(admitted);

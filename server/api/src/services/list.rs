@@ -17,7 +17,7 @@ use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_state::kv::listing::{Listing, is_listing};
 use rusd_state::kv::validate;
-use rusd_storage::{At, PinnedView, ReadAt};
+use rusd_storage::{At, PinnedView, ReadAt, SlowReader};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -125,7 +125,7 @@ impl Readers<'_> {
                 Some(list) => list,
                 None => List {
                     listing: Listing::new(&request),
-                    view: views.pin(at)?,
+                    view: views.pin(at)?.for_reader(SlowReader::Response),
                 },
             };
             Ok(match list.listing.measure(&*list.view, budget)? {

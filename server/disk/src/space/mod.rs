@@ -62,6 +62,8 @@ pub struct Verdict {
     pub has_room: bool,
     /// The bytes of requests that may be admitted before the next measurement.
     pub(crate) budget_bytes: u64,
+    /// What may be written to the storage, once housekeeping has given way.
+    pub(crate) room_bytes: u64,
     /// The log that may be retained for a checkpoint.
     pub kept_bytes_max: u64,
     /// The log that may be retained for others while space is short.
@@ -359,6 +361,7 @@ impl Space {
             has_room: of_storage.has_room && of_log.has_room,
             // Each byte goes to the log and to the engine, and a purge of the log may copy it.
             budget_bytes: admitted.min(usage.certain_bytes()).div_ceil(3),
+            room_bytes: of_storage.eventually,
             kept_bytes_max: log.reserve_bytes(),
             // A purge of the log may copy what is retained.
             retained_bytes_max: log.floor_bytes().min(log.free_bytes / 8),

@@ -89,6 +89,7 @@ impl Plan {
             has_room_for_spare: verdict.has_room_for_spare,
             retained_bytes_max: verdict.is_short.then_some(verdict.retained_bytes_max),
             unpersisted_bytes_max: Some(verdict.unpersisted_bytes_max),
+            room_bytes: Some(verdict.room_bytes),
             purge_bytes_max: Some(verdict.purge_bytes_max),
             // Never 0, which would fit a peer that has reported no room.
             data_bytes: Some(usage.logical_bytes.max(1)),

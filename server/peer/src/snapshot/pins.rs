@@ -146,6 +146,8 @@ impl Pins {
 /// The body of the answer, and whether the page is the last. None if the pin has no such page.
 fn write_page(pin: &Pin, wanted: &Wanted) -> Result<Option<(Vec<u8>, bool)>, EtcdError> {
     match read_page(pin, wanted) {
+        // An ended pin must also let go of the engine's file, whose pages it keeps from being reused.
+        _ if pin.is_ended() => Ok(None),
         Ok(page) => Ok(page),
         Err(StorageError::Engine(EngineError::Closed { .. })) => Err(EtcdError::Stopped),
         Err(error) => fatal("reading a snapshot for another member", &error),

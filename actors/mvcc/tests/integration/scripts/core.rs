@@ -12,6 +12,7 @@
 //!   `lag`, `compactor`.
 //! * `needs COMPACTED [OLDEST]`: the hub narrows the hold after a compaction. `quota BYTES`. `held`: the oldest
 //!   revision that clients and that watches can read.
+//! * `reader download|member`: a slow reader pins the state. `readers`: which of them are ended, and the sizes.
 //! * `restart`: another core over what the engine has. `bulk KEYS`: the same, silently, with bulk deletes of so many
 //!   keys. `span REVISION`: the bounds of its keys that the hub can look up.
 
@@ -26,7 +27,7 @@ use rusd_mvcc::{Core, Effect, Write as EngineWrite};
 use rusd_proto::{ApplyReply, ApplyResult};
 use rusd_state::StateMachine;
 use rusd_storage::engine::{Engine, Memory};
-use rusd_storage::{CompactionHash, MvccOptions, MvccStore, ReadAt};
+use rusd_storage::{CompactionHash, MvccOptions, MvccStore, PinnedView, ReadAt, SlowReader};
 use std::collections::{HashMap, VecDeque};
 use std::error::Error;
 use std::fmt::Write;
@@ -48,6 +49,7 @@ pub struct Runner {
     last_index: u64,
     to_write: VecDeque<EngineWrite>,
     hash: Option<CompactionHash>,
+    readers: Vec<(SlowReader, PinnedView)>,
     /// So that the replies are wanted.
     callers: Vec<Pending<ApplyResult>>,
 }
@@ -77,6 +79,7 @@ impl Runner {
             last_index: 0,
             to_write: VecDeque::new(),
             hash: None,
+            readers: Vec::new(),
             callers: Vec::new(),
         }
     }
@@ -291,6 +294,23 @@ impl goldenscript::Runner for Runner {
             }
             "span" => writeln!(output, "{:?}", self.demand.span(number(0) as i64))?,
             "needs" | "quota" | "held" => self.holds(command, &mut output),
+            "reader" => {
+                let reader = match words[0].0 {
+                    "download" => SlowReader::Download,
+                    _ => SlowReader::Member,
+                };
+                let view = self.core.machine().store().pin_history()?;
+                self.readers.push((reader, view.for_reader(reader)));
+            }
+            "readers" => {
+                for (reader, view) in &self.readers {
+                    let state = view.check().map_or("is ended", |()| "reads");
+                    write!(output, "{reader:?} {state}, ")?;
+                }
+                let sizes = self.core.machine().views().load().sizes();
+                let (counted, kept) = (sizes.counted_bytes(), sizes.kept_bytes);
+                writeln!(output, "{counted} bytes count, {kept} are kept")?;
+            }
             "hashed" => {
                 self.hash.take().expect("a hash was asked for").run()?;
             }
@@ -307,6 +327,7 @@ impl goldenscript::Runner for Runner {
             }
             "restart" => {
                 self.to_write.clear();
+                self.readers.clear();
                 self.core = core_over(&self.engine, &self.live_leases, &self.demand);
                 self.core.restored(&mut effects);
             }

@@ -73,7 +73,7 @@ impl Enforcer {
             let at = write.quota;
             let space = cluster_quota.map(|quota_bytes| history::Space {
                 quota_bytes,
-                used_bytes: view.sizes().used_bytes() + self.in_flight.bytes(),
+                used_bytes: view.sizes().counted_bytes() + self.in_flight.bytes(),
                 in_flight_bytes: meters.quotas[at].in_flight.bytes(),
             });
             match of_live_keys.iter().find(|it| it.quota == at) {
@@ -128,7 +128,13 @@ impl Api {
     #[inline]
     pub(crate) fn policies_may_avert_alarm(&self, cost_bytes: u64) -> bool {
         let context = &self.context;
-        let is_over = |quota| !fits(cost_bytes, context.views.peek().sizes().used_bytes(), quota);
+        let is_over = |quota| {
+            !fits(
+                cost_bytes,
+                context.views.peek().sizes().counted_bytes(),
+                quota,
+            )
+        };
         self.policies.view.is_any()
             && context
                 .limits

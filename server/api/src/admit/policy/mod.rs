@@ -16,7 +16,7 @@ use rusd_proto::etcdserverpb::{RequestHeader, ResponseHeader};
 use rusd_proto::rusdpb::policy_change::Kind;
 use rusd_proto::rusdpb::{self as pb, PolicyChange};
 use rusd_state::policy::{self, PolicyView, address, history, quota};
-use rusd_storage::{KeyRange, ReadAt};
+use rusd_storage::ReadAt;
 
 impl Api {
     /// Enforces the policies of a state machine.
@@ -75,7 +75,7 @@ impl Api {
             let (meters, view) = (self.policies.meters(), self.context.views.load());
             let status = |pb::Quota { prefix, .. }: &pb::Quota| pb::HistoryQuotaStatus {
                 prefix: prefix.clone(),
-                history_bytes: view.size(&KeyRange::prefix(prefix.clone())).history_bytes,
+                history_bytes: view.counted_size(prefix).history_bytes,
                 max_history_bytes: meters.policies.max_history_bytes(prefix),
             };
             Ok(pb::HistoryQuotaListResponse {

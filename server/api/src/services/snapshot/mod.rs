@@ -1,7 +1,7 @@
 //! Snapshot: the state of this member as an image of etcd's backend, and its SHA-256 (M-05).
 //!
 //! Readers make the image from a pin, a piece in each turn, and no faster than the client takes it. Compaction removes
-//! nothing while there is a pin, so a client that takes nothing is given up.
+//! nothing while there is a pin. So a client that takes nothing is given up, and the state machine may end the pin.
 
 mod barrier;
 mod census;
@@ -21,6 +21,7 @@ use rusd_messages::{Overload, Reply};
 use rusd_process::MemoryUse;
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
+use rusd_storage::{SlowReader, StorageError};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -38,6 +39,10 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const AT_ONCE_MAX: usize = 8;
 /// The memory of one snapshot whose values have the default maximum size.
 const MEMORY_BYTES: u64 = 12 << 20;
+/// Why a download whose pin was ended fails.
+const ENDED: &str = "the member has ended this download, because the compacted history that it kept exceeded the \
+                     quota, filled the disk or delayed a physical compaction. Download it again, over a faster \
+                     connection or during fewer writes";
 
 type Blob = Result<pb::SnapshotResponse, EtcdError>;
 
@@ -116,7 +121,8 @@ impl Maintenance<'_> {
         let (reply, pin) = Reply::channel();
         self.pin().tell(PinState { reply }).map_err(refused)?;
         let pin = self.consensus().at_length(unfailing(pin), || true).await?;
-        let export = Export::new(pin.into_snapshot()).map_err(failed)?;
+        let export = Export::new(pin.into_snapshot().for_reader(SlowReader::Download));
+        let export = export.map_err(failed)?;
         Ok(export.in_one_pass())
     }
 
@@ -168,6 +174,9 @@ impl Maintenance<'_> {
             match lent.as_mut().and_then(Export::next).transpose() {
                 Ok(Some(piece)) if piece.is_empty() => Ok(Step::More(0)),
                 Ok(piece) => Ok(Step::of(lent.take().map(|export| (piece, export)), || 0)),
+                Err(BackupError::Storage(StorageError::Superseded)) => {
+                    Err(EtcdError::Snapshot(ENDED.to_owned()).into())
+                }
                 Err(BackupError::Storage(error)) => Err(error.into()),
                 Err(error) => Err(failed(error).into()),
             }

@@ -15,7 +15,8 @@ use rusd_proto::ids::Revision;
 use rusd_proto::{Code, EtcdError};
 use rusd_state::kv::events;
 use rusd_storage::{
-    At, Change, ChangeKind, KeyRange, PinnedView, ReadAt, RecordRevision, StorageResult, Views,
+    At, Change, ChangeKind, KeyRange, PinnedView, ReadAt, RecordRevision, SlowReader,
+    StorageResult, Views,
 };
 use std::pin::Pin;
 use std::sync::Arc;
@@ -247,7 +248,8 @@ impl Cursor {
         let view = views
             .pin_for_watches(At::Revision(first.previous()))
             .or_else(|_| views.pin_for_watches(At::Revision(first)))
-            .ok()?;
+            .ok()?
+            .for_reader(SlowReader::Response);
         let keys = KeyRange::from_wire(unread.key.clone(), unread.range_end.clone());
         // A range without any record has no events. That spares most watchers the scan of a large delete.
         let size = view.size(&keys);
@@ -292,6 +294,7 @@ impl Cursor {
             true => events::previous_of_all(&**view, &changes)?,
             false => vec![None; changes.len()],
         };
+        view.check()?;
         let pairs = changes.into_iter().zip(previous);
         Ok(pairs
             .map(|(change, previous)| events::encode(change, previous))
