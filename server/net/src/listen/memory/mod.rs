@@ -13,8 +13,9 @@
 //! connection has its part, so that one client alone does not shut out others. Several can: one that moves nothing
 //! while others wait for what it holds is disconnected ([`Share::stalled`]).
 //!
-//! The sizes of the pools come from the [`ClientBudget`].
+//! A message that fits does not wait behind larger ones (`lanes`). The sizes of the pools come from the [`ClientBudget`].
 
+mod lanes;
 mod pool;
 mod receiving;
 mod sending;
@@ -320,13 +321,17 @@ mod tests {
 
     const MIB: usize = 1 << 20;
     const CALLS_MAX: usize = MemoryBudget::AMPLE.clients.calls;
-    const REQUESTS: Limits = requests(&MemoryBudget::AMPLE.clients);
     const REPLIES: Limits = replies(&MemoryBudget::AMPLE.clients);
 
     fn frames(
         frames: Vec<Bytes>,
     ) -> impl http_body::Body<Data = Bytes, Error = Infallible> + Unpin {
         StreamBody::new(stream::iter(frames).map(|frame| Ok(Frame::data(frame))))
+    }
+
+    /// Takes memory until a message of 1 MiB has to wait.
+    fn fill(part: &Part) -> Vec<Held> {
+        std::iter::from_fn(|| part.try_take(MIB).ok()).collect()
     }
 
     /// A message of so many bytes in frames of HTTP/2.
@@ -380,7 +385,7 @@ mod tests {
         drop(call);
         assert!(!share.requests.holds_any());
 
-        let all = share.requests.try_take(REQUESTS.part_bytes).unwrap();
+        let all = fill(&share.requests);
         let (waits, _call) = receive(MIB);
         let refused = waits.collect().await.unwrap_err();
         assert_eq!(refused.to_string(), "etcdserver: too many requests");
@@ -411,7 +416,7 @@ mod tests {
         drop(pieces);
         assert!(!share.replies.holds_any());
 
-        let all = share.reserve(REPLIES.part_bytes).await.unwrap();
+        let all = fill(&share.replies);
         let refused = reply(false).frame().await.unwrap().unwrap();
         assert_eq!(refused.into_trailers().unwrap()["grpc-status"], "2");
         drop(all);
@@ -421,7 +426,7 @@ mod tests {
     async fn p6_a_message_of_a_stream_waits_for_memory_and_holds_it_until_it_is_written() {
         let share = Arc::new(Memory::new(&MemoryBudget::AMPLE.clients)).share();
         let call = share.call().unwrap();
-        let all = share.reserve(REPLIES.part_bytes).await.unwrap();
+        let all = fill(&share.replies);
         let mut room = Box::pin(call.clone().make_room(MIB));
         assert!(room.as_mut().now_or_never().is_none());
         drop(all);
@@ -460,7 +465,7 @@ mod tests {
             let memory = memory.clone();
             async move {
                 let share = memory.share();
-                let held = share.reserve(REPLIES.part_bytes).await.unwrap();
+                let held = (share.reserve(MIB).await.unwrap(), fill(&share.replies));
                 (share, held)
             }
         };
@@ -472,7 +477,7 @@ mod tests {
         assert!(alone.is_err(), "nobody waits");
         let started = Instant::now();
         let other = memory.share();
-        let waits = other.reserve(MIB);
+        let waits = other.reserve(REPLIES.part_bytes);
         let goes_on = async {
             loop {
                 moves.moved();

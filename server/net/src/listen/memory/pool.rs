@@ -1,5 +1,6 @@
 //! Memory that may be held at a time: one pool for all connections, and a part of it for each.
 
+use super::lanes::Lanes;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 use rusd_messages::metrics::{counters, gauges};
 use rusd_messages::{Clock, Overload};
@@ -7,7 +8,7 @@ use rusd_process::{MemoryUse, Work};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Mutex, OwnedSemaphorePermit};
 
 static HELD: LazyLock<IntGaugeVec> = LazyLock::new(|| {
     gauges(
@@ -31,8 +32,6 @@ static EVICTIONS: LazyLock<IntCounterVec> = LazyLock::new(|| {
     )
 });
 
-/// A semaphore counts in 32 bits, and so not in bytes.
-const UNIT_BYTES: usize = 1024;
 /// How often somebody who waits for what others hold shows that he still does.
 const SIGN_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -84,7 +83,7 @@ pub struct Limits {
 #[derive(Debug)]
 pub struct Pool {
     limits: Limits,
-    units: Arc<Semaphore>,
+    lanes: Lanes,
     /// How many wait for some that others hold.
     waiting: AtomicUsize,
     /// How many wait, also for their own part.
@@ -102,7 +101,7 @@ pub struct Pool {
 #[derive(Debug)]
 pub struct Part {
     whole: Arc<Pool>,
-    units: Arc<Semaphore>,
+    lanes: Lanes,
     waiting: AtomicUsize,
 }
 
@@ -113,12 +112,19 @@ pub struct Full;
 /// Memory of a part. Given back when dropped.
 #[derive(Debug)]
 pub struct Held {
-    pool: Arc<Pool>,
-    bytes: usize,
-    _units: [OwnedSemaphorePermit; 2],
+    _whole: PoolBytes,
+    _part: OwnedSemaphorePermit,
 }
 
-impl Drop for Held {
+/// Bytes that count as held in a pool.
+#[derive(Debug)]
+struct PoolBytes {
+    pool: Arc<Pool>,
+    bytes: usize,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Drop for PoolBytes {
     fn drop(&mut self) {
         self.pool.held.sub(self.bytes as i64);
         self.pool
@@ -143,9 +149,22 @@ impl Drop for Waiting<'_> {
     }
 }
 
-/// So many units hold these bytes; what is larger than everything takes everything.
-fn units(bytes: usize, all_bytes: usize) -> u32 {
-    u32::try_from(bytes.min(all_bytes).div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX)
+/// Waits in a queue. Once a second it tries the express lane instead, which may have got room meanwhile.
+async fn queue_or_express<T>(
+    queue: impl Future<Output = Result<T, Full>>,
+    express: impl Fn() -> Option<T>,
+    sign: impl Fn(),
+) -> Result<T, Full> {
+    let mut queue = std::pin::pin!(queue);
+    loop {
+        if let Some(taken) = express() {
+            return Ok(taken);
+        }
+        if let Ok(taken) = tokio::time::timeout(SIGN_INTERVAL, queue.as_mut()).await {
+            return taken;
+        }
+        sign();
+    }
 }
 
 impl Pool {
@@ -153,7 +172,7 @@ impl Pool {
     pub fn new(name: &'static str, limits: Limits) -> Arc<Self> {
         Arc::new(Self {
             limits,
-            units: Arc::new(Semaphore::new(limits.bytes / UNIT_BYTES)),
+            lanes: Lanes::new(limits.bytes),
             waiting: AtomicUsize::new(0),
             queued: AtomicUsize::new(0),
             line: Mutex::new(()),
@@ -165,32 +184,72 @@ impl Pool {
         })
     }
 
-    /// Whether the process has memory to spare for one more message. What the pool has admitted may not be allocated
-    /// yet, so it counts again.
-    fn has_spare_for(&self, bytes: usize) -> bool {
-        let held_bytes = self.held_bytes.load(Ordering::Relaxed);
-        let needed_bytes = held_bytes.saturating_add(bytes) as u64;
+    /// Whether the process has memory to spare for one more message. What was `admitted` before it may not be allocated
+    /// yet, so that counts again.
+    fn has_spare_for(&self, bytes: usize, admitted_bytes: usize) -> bool {
         let memory = MemoryUse::now();
         let always_bytes = match memory.pressure() {
             level if level.allows(Work::MessagesBeyondSpare) => self.limits.always_bytes,
             level if level.allows(Work::FewMessagesBeyondSpare) => self.limits.always_bytes / 4,
             _ => 0,
         };
-        held_bytes <= always_bytes || needed_bytes <= memory.spare_bytes()
+        self.held_bytes() <= always_bytes
+            || admitted_bytes.saturating_add(bytes) as u64 <= memory.spare_bytes()
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.held_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Waits for room in the pool, and then for spare memory.
+    async fn queue(self: &Arc<Self>, bytes: usize) -> Result<PoolBytes, Full> {
+        let permit = self.lanes.queue(bytes).await?;
+        let _in_line = Waiting::new(&self.in_line);
+        let _first = self.line.lock().await;
+        for _ in (0..SPARE_LOOKS).take_while(|_| !self.has_spare_for(bytes, self.held_bytes())) {
+            tokio::time::sleep(SPARE_INTERVAL).await;
+        }
+        Ok(self.count(bytes, permit))
+    }
+
+    fn try_queue(self: &Arc<Self>, bytes: usize) -> Option<PoolBytes> {
+        let is_first = self.in_line.load(Ordering::Relaxed) == 0;
+        let has_spare = is_first && self.has_spare_for(bytes, self.held_bytes());
+        let permit = has_spare.then(|| self.lanes.try_queue(bytes))??;
+        Some(self.count(bytes, permit))
+    }
+
+    /// The messages of the queue do not count again here, or slow clients would close this lane too.
+    fn try_express(self: &Arc<Self>, bytes: usize) -> Option<PoolBytes> {
+        let has_spare = self.has_spare_for(bytes, self.lanes.express_bytes());
+        let permit = has_spare.then(|| self.lanes.try_express(bytes))??;
+        Some(self.count(bytes, permit))
+    }
+
+    fn count(self: &Arc<Self>, bytes: usize, permit: OwnedSemaphorePermit) -> PoolBytes {
+        let bytes = bytes.min(u32::MAX as usize);
+        LARGE_UNTIL_MS.store(CLOCK.now_ms() + LARGE_LINGERS_MS, Ordering::Relaxed);
+        self.held.add(bytes as i64);
+        self.held_bytes.fetch_add(bytes, Ordering::Relaxed);
+        PoolBytes {
+            pool: self.clone(),
+            bytes,
+            _permit: permit,
+        }
     }
 
     /// The part of a connection.
     pub fn part(self: &Arc<Self>) -> Part {
         Part {
             whole: self.clone(),
-            units: Arc::new(Semaphore::new(self.limits.part_bytes / UNIT_BYTES)),
+            lanes: Lanes::new(self.limits.part_bytes),
             waiting: AtomicUsize::new(0),
         }
     }
 }
 
 impl Part {
-    /// Takes memory, in turn. `sign` is called every second while it waits for what other connections hold.
+    /// Takes memory, in turn unless the express lane has room. `sign` is called every second while it waits for what other connections hold.
     pub async fn take(
         &self,
         bytes: usize,
@@ -214,50 +273,32 @@ impl Part {
     }
 
     async fn take_in_turn(&self, bytes: usize, sign: impl Fn()) -> Result<Held, Full> {
-        let limits = self.whole.limits;
-        let part = self.units.clone();
-        let part = part.acquire_many_owned(units(bytes, limits.part_bytes));
-        let part = part.await.map_err(|_| Full)?;
-        let _waiting = Waiting::new(&self.whole.waiting);
-        let whole = self.whole.units.clone();
-        let taken = async {
-            let whole = whole.acquire_many_owned(units(bytes, limits.bytes)).await;
-            let _in_line = Waiting::new(&self.whole.in_line);
-            let _first = self.whole.line.lock().await;
-            for _ in (0..SPARE_LOOKS).take_while(|_| !self.whole.has_spare_for(bytes)) {
-                tokio::time::sleep(SPARE_INTERVAL).await;
-            }
-            Ok(self.held(bytes, [part, whole.map_err(|_| Full)?]))
-        };
-        tokio::pin!(taken);
-        loop {
-            if let Ok(held) = tokio::time::timeout(SIGN_INTERVAL, taken.as_mut()).await {
-                return held;
-            }
-            sign();
-        }
+        let (lanes, pool) = (&self.lanes, &self.whole);
+        let part = queue_or_express(lanes.queue(bytes), || lanes.try_express(bytes), || {}).await?;
+        let _waiting = Waiting::new(&pool.waiting);
+        let whole = queue_or_express(pool.queue(bytes), || pool.try_express(bytes), sign).await?;
+        Ok(Held {
+            _whole: whole,
+            _part: part,
+        })
     }
 
-    /// Takes memory if there is some, and nobody waits for it.
+    /// Takes memory if that needs no wait.
     pub(crate) fn try_take(&self, bytes: usize) -> Result<Held, Full> {
-        if self.whole.in_line.load(Ordering::Relaxed) > 0 || !self.whole.has_spare_for(bytes) {
-            return Err(Full);
-        }
-        let limits = self.whole.limits;
-        let part = self.units.clone();
-        let part = part.try_acquire_many_owned(units(bytes, limits.part_bytes));
-        let whole = self.whole.units.clone();
-        let whole = whole.try_acquire_many_owned(units(bytes, limits.bytes));
-        match (part, whole) {
-            (Ok(part), Ok(whole)) => Ok(self.held(bytes, [part, whole])),
-            _ => Err(Full),
-        }
+        let (lanes, pool) = (&self.lanes, &self.whole);
+        let part = lanes.try_queue(bytes).or_else(|| lanes.try_express(bytes));
+        let part = part.ok_or(Full)?;
+        let whole = pool.try_queue(bytes).or_else(|| pool.try_express(bytes));
+        Ok(Held {
+            _whole: whole.ok_or(Full)?,
+            _part: part,
+        })
     }
 
     /// What to take for a response that is estimated at `bytes`. One that cannot fit takes little, so that nobody waits
     /// behind it: it will be rejected, unless the estimate is too high. No response waits for the whole pool.
     pub(super) fn bytes_to_reserve(&self, bytes: usize) -> usize {
-        let held_bytes = self.whole.held_bytes.load(Ordering::Relaxed) as u64;
+        let held_bytes = self.whole.held_bytes() as u64;
         match bytes > UNFITTING_BYTES
             && bytes as u64 > MemoryUse::now().spare_bytes().saturating_add(held_bytes)
         {
@@ -278,21 +319,9 @@ impl Part {
         self.whole.evictions.inc();
     }
 
-    fn held(&self, bytes: usize, units: [OwnedSemaphorePermit; 2]) -> Held {
-        let bytes = bytes.min(u32::MAX as usize);
-        LARGE_UNTIL_MS.store(CLOCK.now_ms() + LARGE_LINGERS_MS, Ordering::Relaxed);
-        self.whole.held.add(bytes as i64);
-        self.whole.held_bytes.fetch_add(bytes, Ordering::Relaxed);
-        Held {
-            pool: self.whole.clone(),
-            bytes,
-            _units: units,
-        }
-    }
-
     /// Whether anything is held.
     pub(crate) fn holds_any(&self) -> bool {
-        self.units.available_permits() < self.whole.limits.part_bytes / UNIT_BYTES
+        self.lanes.is_used()
     }
 
     /// Whether something is held that others wait for.
@@ -367,7 +396,7 @@ mod tests {
         assert!(one.withholds());
         drop(held);
         assert!(waits.await.is_ok() && !one.holds_any() && !other.holds_any());
-        assert_eq!(pool.units.available_permits(), 10);
+        assert!(!pool.lanes.is_used());
     }
 
     #[tokio::test(start_paused = true)]
@@ -381,5 +410,29 @@ mod tests {
         assert!(other.try_take(1).is_err());
         drop(large);
         assert!(other.try_take(1).is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_small_message_passes_large_ones_that_wait_and_does_not_starve_them() {
+        let limits = Limits {
+            bytes: 800 * KIB,
+            part_bytes: 400 * KIB,
+            ..pool().limits
+        };
+        let pool = Pool::new("test", limits);
+        let [one, two, waits, quiet] = [(); 4].map(|()| pool.part());
+        let [first, _second] = [&one, &two].map(|it| it.try_take(350 * KIB).unwrap());
+        let mut large = Box::pin(waits.take(350 * KIB, PATIENCE, || {}));
+        assert!(large.as_mut().now_or_never().is_none());
+        // Also on a connection that has large messages itself.
+        for part in [&quiet, &one, &waits] {
+            let small = part.take(20 * KIB, PATIENCE, || {}).now_or_never();
+            assert!(small.is_some_and(|it| it.is_ok()));
+        }
+        let flood = Vec::from_iter(std::iter::from_fn(|| quiet.try_take(20 * KIB).ok()));
+        assert_eq!(flood.len(), 4);
+        assert!(two.try_take(5 * KIB).is_ok(), "a smaller one still fits");
+        drop(first);
+        assert!(large.now_or_never().is_some_and(|it| it.is_ok()));
     }
 }
