@@ -206,6 +206,7 @@ impl Monitor {
                         && !reports(&MemberId(it.id))
                 }),
             snapshot_refused_ms: self.status.snapshot_refused.get(),
+            is_starting: self.status.joined.get().is_none(),
             ..Peers::default()
         };
         for voter in members.iter().filter(|it| !it.is_learner) {

@@ -81,6 +81,12 @@ pub(super) fn log_changes(
         (true, false) => info!(%path, free_bytes, "the disk has enough space again"),
         _ => {}
     }
+    if plan.is_blocked && plan.waits_for_space && !before.is_some_and(|it| it.is_blocked) {
+        warn!(
+            %path, free_bytes,
+            "a write waits for disk space; the member resumes by itself. Free space or enlarge the volume"
+        );
+    }
     let state = |it: &Plan| (it.refusal, it.pauses_appends);
     if before.map_or((None, false), |it| state(&it)) == state(plan) {
         return;

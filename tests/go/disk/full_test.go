@@ -28,8 +28,9 @@ const mib = 1 << 20
 const endTimeout = 20 * time.Second
 
 // TestFullDisk takes away all free space of the log, of the engine, or of both,
-// as another program would: the process ends and says why in one line; with
-// space it goes on, and everything that it acknowledged is there.
+// as another program would. The log and `store` wait, and resume with space.
+// redb and sled may end the process, which says why in one line. Everything
+// that the member acknowledged is there afterwards.
 func TestFullDisk(t *testing.T) {
 	namespace.Run(t, 0, func(t *testing.T) {
 		for i, engine := range engines {
@@ -60,7 +61,19 @@ func fullDisk(t *testing.T, engine, full string) {
 	srv := start(t, dir, flags)
 	acknowledged := write(t, srv)
 	exhaust(t, v, srv, srv)
-	endedOf(t, srv, small, "no space", "free space")
+	switch {
+	case engine == "store" || full == "log":
+		v.Resize(128 * mib)
+		resumes(t, srv)
+		expect(t, srv, acknowledged)
+		fallthrough
+	case waitsForSpace(srv):
+		srv.Kill()
+		// redb or sled may have ended the process while the log waited.
+		harness.Check(t, os.Truncate(srv.LogPath(), 0))
+	default:
+		endedOf(t, srv, small, "no space", "free space")
+	}
 
 	// A start without any space may get as far as to serve reads, or says as
 	// clearly why not.
@@ -185,13 +198,14 @@ func maintenance(t *testing.T, srv *harness.Server) pb.MaintenanceClient {
 func value(key string) []byte { return sha3.SumSHAKE128([]byte(key), 8192) }
 
 // exhaust keeps the victim's volume full, and adds roles and deletes keys through
-// one member until the victim has ended or paused its log. Neither is refused for lack of space.
+// one member until the victim has ended, waits for space as a sole member, or has paused its log.
+// Neither is refused for lack of space.
 func exhaust(t *testing.T, v *namespace.Volume, through, victim *harness.Server) {
 	t.Helper()
 	conn := harness.Need(harness.Dial(through.Addr))(t)
 	defer conn.Close()
 	// Small writes can go on for ever in the log's recycled segments, so the bursts grow.
-	for began, burst := time.Now(), 1; victim.Alive() && !victim.HasPausedLog(); burst = min(burst+1, 16) {
+	for began, burst := time.Now(), 1; victim.Alive() && !victim.HasPausedLog() && !(through == victim && waitsForSpace(victim)); burst = min(burst+1, 16) {
 		if time.Since(began) > 2*time.Minute {
 			t.Fatalf("the disk does not fill up\n%s", victim.LogTail(20))
 		}
@@ -209,6 +223,22 @@ func exhaust(t *testing.T, v *namespace.Volume, through, victim *harness.Server)
 		wg.Wait()
 		cancel()
 	}
+}
+
+func waitsForSpace(srv *harness.Server) bool {
+	return strings.Contains(srv.LogTail(1<<20), "a write waits for disk space")
+}
+
+// resumes requires the same process to commit an entry again. The entry changes no key.
+func resumes(t *testing.T, srv *harness.Server) {
+	t.Helper()
+	client := kv(t, srv)
+	harness.Check(t, harness.Until(harness.Patience, func() error {
+		if _, err := client.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: []byte("absent")}); err != nil {
+			return fmt.Errorf("%w\n%s", err, srv.LogTail(20))
+		}
+		return nil
+	}))
 }
 
 // write writes a few megabytes, and returns what was acknowledged: keys and

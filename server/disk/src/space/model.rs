@@ -163,7 +163,7 @@ impl Cluster {
                 voters: count - 1,
                 with_room: count - 1 - full,
                 full,
-                snapshot_refused_ms: None,
+                ..Peers::default()
             };
             member.measure(self.now_ms, peers);
         }
@@ -243,7 +243,7 @@ fn a_silent_voter_has_no_room_but_does_not_refuse_writes() {
         voters,
         with_room,
         full,
-        snapshot_refused_ms: None,
+        ..Peers::default()
     };
     for (peers, lacks_room, needs_reserves) in [
         (peers(2, 1, 0), false, false),

@@ -36,6 +36,8 @@ pub struct Peers {
     pub full: usize,
     /// When the leader's last snapshot did not fit.
     pub snapshot_refused_ms: Option<u64>,
+    /// This member's start has not been committed yet.
+    pub is_starting: bool,
 }
 
 /// The state of the budget for clients' writes.
@@ -61,7 +63,9 @@ pub struct Plan {
     /// The log takes no entries, and this member does not lead.
     pub pauses_appends: bool,
     /// A write that finds no space waits for it. Otherwise it ends the process.
-    pub(super) waits_for_space: bool,
+    pub waits_for_space: bool,
+    /// A write has found no space.
+    pub is_blocked: bool,
     /// Set if writes that add data are refused.
     pub refusal: Option<Refusal>,
     /// The new budget.
@@ -165,7 +169,11 @@ impl Space {
             verdict,
             lacks_room,
             pauses_appends,
-            waits_for_space: may_pause,
+            // Nobody could take over from a sole voter, so its exit would gain nothing. Only a start that lacks space
+            // fails, with the cause as its last line.
+            waits_for_space: may_pause
+                || peers.voters == 0 && !(peers.is_starting && spending.is_blocked),
+            is_blocked: spending.is_blocked,
             refusal,
             granted_bytes,
             raises_alarm: refusal == Some(Refusal::Alarm)

@@ -280,3 +280,28 @@ fn a_member_of_a_cluster_writes_with_50_mb_free_and_resumes_after_a_compaction()
         );
     }
 }
+
+#[test]
+fn a_write_that_finds_no_space_waits_unless_others_can_continue_only_after_an_exit() {
+    let waits = |(voters, all_report, is_starting)| {
+        let peers = Peers {
+            is_voter: true,
+            voters,
+            all_report,
+            is_starting,
+            ..Peers::default()
+        };
+        let spending = Spending {
+            is_blocked: true,
+            ..Spending::default()
+        };
+        let plan = Space::new(10 * MB).plan(0, &usage(0, 100, 0, 30), spending, peers);
+        plan.waits_for_space
+    };
+    let (sole, starting_sole) = ((0, false, false), (0, false, true));
+    let (beside_rusd, beside_etcd) = ((2, true, false), (2, false, false));
+    assert_eq!(
+        [sole, starting_sole, beside_rusd, beside_etcd].map(waits),
+        [true, false, true, false]
+    );
+}
