@@ -274,7 +274,7 @@ func (r *isolationRun) measure(rec *recorder, sub subject, f flood) error {
 		return err
 	})
 	time.Sleep(floodWarmUp)
-	quiet, err := quietClient(quietAddrs, r.duration)
+	quiet, byKind, err := quietClient(quietAddrs, r.duration)
 	err = first(<-flooding, err)
 	peak, errMemory := r.peakRSS(c)
 	if err := first(errMemory, err); err != nil {
@@ -282,6 +282,10 @@ func (r *isolationRun) measure(rec *recorder, sub subject, f flood) error {
 	}
 	p50, p99 := ms(quiet.hist.quantile(0.5)), ms(quiet.hist.quantile(0.99))
 	rec.add(measure{Name: f.name + ": quiet client, p99", Unit: "ms", Better: "less", Value: p99, P50: p50, P99: p99})
+	for kind, name := range []string{"puts", "gets"} {
+		p50, p99 := ms(byKind[kind].quantile(0.5)), ms(byKind[kind].quantile(0.99))
+		rec.add(measure{Name: f.name + ": quiet client, p99 of " + name, Unit: "ms", Better: "less", Value: p99, P50: p50, P99: p99})
+	}
 	rec.add(measure{Name: f.name + ": quiet client, failed", Unit: "calls", Better: "less", Value: float64(quiet.errors)})
 	if flooded != nil {
 		rec.add(measure{Name: fmt.Sprintf("%s: flood of %d callers", f.name, callers), Unit: "ops/s", Better: "more", Value: flooded.rate()})
@@ -291,15 +295,30 @@ func (r *isolationRun) measure(rec *recorder, sub subject, f flood) error {
 	return nil
 }
 
-func quietClient(addrs []string, duration time.Duration) (*result, error) {
+// quietClient alternates puts and gets. It also returns the latencies of its puts, and those of its gets.
+func quietClient(addrs []string, duration time.Duration) (*result, *[2]histogram, error) {
 	operations := []operation{newPut(listedKeys, 256), newGet(listedKeys, false)}
 	rnd, calls := rand.New(rand.NewPCG(1, 1)), 0
-	next := func(time.Time) (string, []byte) {
+	var (
+		mu     sync.Mutex
+		kinds  = map[time.Time]int{}
+		byKind [2]histogram
+	)
+	next := func(due time.Time) (string, []byte) {
+		mu.Lock()
+		defer mu.Unlock()
 		calls++
+		kinds[due] = calls % 2
 		return operations[calls%2].next(rnd)
 	}
-	quiet := openLoop{addr: strings.Join(addrs, ","), conns: len(addrs), rate: quietRate, duration: duration, next: next}
-	return quiet.run(&atomic.Bool{})
+	answered := func(due time.Time, took time.Duration) {
+		mu.Lock()
+		defer mu.Unlock()
+		byKind[kinds[due]].add(took)
+	}
+	quiet := openLoop{addr: strings.Join(addrs, ","), conns: len(addrs), rate: quietRate, duration: duration, next: next, answered: answered}
+	res, err := quiet.run(&atomic.Bool{})
+	return res, &byKind, err
 }
 
 // peakRSS is the highest of any member. It fails if a member has exited or exceeded the limit.

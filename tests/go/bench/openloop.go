@@ -22,6 +22,8 @@ type openLoop struct {
 	duration time.Duration
 	// next makes the call that is due then. The body is used before the next one.
 	next func(due time.Time) (path string, body []byte)
+	// answered, if set, gets each call that has succeeded. Connections call it concurrently.
+	answered func(due time.Time, took time.Duration)
 }
 
 // unansweredFor is how long the last calls may take.
@@ -38,6 +40,8 @@ type lane struct {
 	hist   histogram
 	errors int64
 	first  string
+	// answered is that of the loop.
+	answered func(due time.Time, took time.Duration)
 }
 
 func (l *lane) data(uint32, []byte) {}
@@ -49,7 +53,11 @@ func (l *lane) end(stream uint32, status int, message string) {
 	}
 	delete(l.due, stream)
 	if status == 0 {
-		l.hist.add(time.Since(due))
+		took := time.Since(due)
+		l.hist.add(took)
+		if l.answered != nil {
+			l.answered(due, took)
+		}
 	} else {
 		l.errors++
 		l.first = fmt.Sprintf("status %d: %s", status, message)
@@ -93,7 +101,7 @@ func (o *openLoop) run(stop *atomic.Bool) (*result, error) {
 	errs := make(chan error, o.conns)
 	addrs := strings.Split(o.addr, ",")
 	for i := range lanes {
-		l := &lane{due: map[uint32]time.Time{}, open: &open}
+		l := &lane{answered: o.answered, due: map[uint32]time.Time{}, open: &open}
 		c, err := dial(addrs[i%len(addrs)], l)
 		if err != nil {
 			return nil, err
