@@ -109,7 +109,7 @@ pub struct DigestAt {
 /// Rewrite the engine into a fresh directory, serving meanwhile, and switch to it.
 #[derive(Debug)]
 pub struct Defragment {
-    /// Answered when the new directory is current, or with why not.
+    /// Answered when the new directory is current and the old one is removed, or with why not.
     pub reply: Reply<Result<(), EtcdError>>,
 }
 

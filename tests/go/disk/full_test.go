@@ -144,16 +144,24 @@ func defragmentWithoutSpace(t *testing.T, engine string) {
 	if err == nil || !strings.Contains(strings.ToLower(err.Error()), "no space") {
 		t.Fatal("defragmentation without space: ", err)
 	}
+	refusal := err.Error()
+	var needed, spare uint64
+	_, amounts, _ := strings.Cut(refusal, "needs about ")
+	if _, err := fmt.Sscanf(amounts, "%d more bytes and must leave %d", &needed, &spare); err != nil || strings.Contains(refusal, "start again") {
+		t.Fatal("the refusal does not name the need, or advises a restart: ", refusal)
+	}
 	if copies, _ := filepath.Glob(filepath.Join(dir, "data", "member", "snap", "db", "engine-*")); len(copies) != 1 {
 		t.Errorf("the unfinished copy is still there: %v", copies)
 	}
 	put(2000)
 	expect(t, srv, acknowledged)
 
-	v.Resize(512 * mib)
+	// The space that the refusal has named is enough. The put above may take a little of it.
+	v.Resize(v.Used() + needed + spare + mib)
 	if _, err := maintenance(t, srv).Defragment(context.Background(), &pb.DefragmentRequest{}); err != nil {
 		t.Fatal("defragmentation with space: ", err)
 	}
+	v.Resize(512 * mib)
 	put(2001)
 	srv.Kill()
 	if err := srv.Respawn(); err != nil {

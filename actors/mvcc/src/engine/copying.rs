@@ -14,8 +14,8 @@ use rusd_messages::{Index, fatal};
 use rusd_proto::EtcdError;
 use rusd_storage::LogPosition;
 use rusd_storage::engine::{
-    CheckpointFile, Engine, EngineError, Parts, Proven, Rewrite, SealedParts, Tally, WriteBatch,
-    check_checkpoint_room, check_room,
+    CheckpointFile, Engine, EngineError, Parts, Proven, Retired, Rewrite, SealedParts, Tally,
+    WriteBatch, check_checkpoint_room, check_room,
 };
 use rusd_storage::mvcc::verify_files;
 use std::sync::Arc;
@@ -233,8 +233,15 @@ impl Writer {
                 fatal("scanning the engine to copy it", &error)
             }
             error => {
+                let is_rewrite = matches!(self.copying, Some(Copying::Defragmentation(..)));
                 // The batch that is being written may need its space.
                 self.remove_copy();
+                let error = match error {
+                    CopyError::Copy(error) if is_rewrite => {
+                        CopyError::Copy(self.engines.explain_rewrite(error))
+                    }
+                    error => error,
+                };
                 self.core.copy_failed(error.to_string());
             }
         }
@@ -296,12 +303,23 @@ impl Writer {
         let _stopped = self.links.persisted.deliver(covers);
         let engine = self.engine.clone();
         self.retiring.begin();
+        self.defragmented.extend(replies);
         let _stopped = self
             .links
             .replaced
             .deliver(EngineReplaced { engine, retired });
-        for reply in replies {
-            reply.send(Ok(()));
+    }
+
+    /// Removes the engine that a defragmentation has replaced. Only then is the space free, and a deleted value gone.
+    pub(super) fn retire(&mut self, retired: Retired) {
+        let removed = retired.destroy().map_err(|error| {
+            tracing::warn!(%error, "cannot remove the old storage after a defragmentation; the next start removes it");
+            EtcdError::Defragment(format!(
+                "the storage was rewritten, but its old files remain until the next start: {error}"
+            ))
+        });
+        for reply in self.defragmented.drain(..) {
+            reply.send(removed.clone());
         }
     }
 

@@ -74,7 +74,8 @@ pub enum Action {
         /// The reason, for the log and for those who wait.
         why: String,
     },
-    /// Make the copy the live engine, then tell Raft what is durable with it, the state machine, and those who wait.
+    /// Make the copy the live engine, then tell Raft what is durable with it, and the state machine. Answer those who
+    /// wait once the old engine is removed.
     Switch {
         /// How long the copy has taken.
         took_ms: u64,

@@ -52,7 +52,7 @@ impl Writer {
     }
 }
 
-pub(super) fn destroy(retired: Retired) {
+fn destroy(retired: Retired) {
     if let Err(error) = retired.destroy() {
         tracing::warn!(%error, "cannot remove the old storage after snapshot install; the next start removes it");
     }

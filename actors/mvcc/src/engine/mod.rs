@@ -106,7 +106,7 @@ pub enum Work {
     Write(Write),
     /// Rewrite the engine into a fresh directory, writing meanwhile.
     Defragment {
-        /// Answered when the new directory is current, or with why not.
+        /// Answered when the new directory is current and the old one is removed, or with why not.
         reply: Reply<Result<(), EtcdError>>,
     },
     /// Complete a pin: the engine has now what was sealed before it.
@@ -246,6 +246,7 @@ impl EngineWriter {
             is_misnamed: false,
             copying: None,
             retiring: Default::default(),
+            defragmented: Vec::new(),
             proof: None,
             persister: Persister::spawn(links.persisted.clone())?,
             links,

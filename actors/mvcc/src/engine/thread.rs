@@ -2,7 +2,7 @@
 #![allow(clippy::disallowed_methods)]
 
 use super::copying::{Copying, Proof};
-use super::core::{Action, Core};
+use super::core::{Action, Core, Defragmented};
 use super::persist::Persister;
 use super::retiring::Retiring;
 use super::scrub::Scrubber;
@@ -38,6 +38,8 @@ pub(super) struct Writer {
     pub(super) is_misnamed: bool,
     pub(super) copying: Option<Copying>,
     pub(super) retiring: Retiring,
+    /// The callers of a defragmentation whose old engine is not removed yet.
+    pub(super) defragmented: Vec<Defragmented>,
     /// The records of a large checkpoint, and when all of them were last read back.
     pub(super) parts: Parts,
     pub(super) parts_verified: Instant,
@@ -147,7 +149,7 @@ impl Writer {
                 }
             }
             Work::Install(install, switched) => self.install(install, &switched),
-            Work::Retire { retired } => super::install::destroy(retired),
+            Work::Retire { retired } => self.retire(retired),
             Work::CheckpointRead => self.name_checkpoint(),
             Work::Close { reply } => self.core.close(reply),
         }

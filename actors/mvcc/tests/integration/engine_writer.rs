@@ -269,26 +269,35 @@ fn m_03_batches_are_written_between_the_pages_of_a_defragmentation() {
         between += u64::from(started.elapsed() > Duration::from_millis(100));
     };
     assert!(between > 5, "only {between} batches were written meanwhile");
-    assert_eq!(done.wait().unwrap(), Ok(()));
     assert!(engine.get(&own_key(PAGES)).unwrap().is_some());
     world.writer.send(Work::Retire { retired });
+    assert_eq!(done.wait().unwrap(), Ok(()));
     world.stop();
 }
 
 /// The batches may need the space of the old engine. More of them are sent than the writer's queue holds.
 #[test]
-fn batches_after_a_defragmentation_wait_for_the_removal_of_the_old_engine() {
+fn batches_and_the_caller_of_a_defragmentation_wait_for_the_removal_of_the_old_engine() {
     let base = tempfile::tempdir().unwrap();
     let mut world = World::start_with(base.path(), None);
-    let (reply, done) = Reply::channel();
+    let (reply, mut done) = Reply::channel();
     world.writer.send(Work::Defragment { reply });
-    assert_eq!(done.wait().unwrap(), Ok(()));
     let EngineReplaced { engine, retired } = world.replaced.wait(PATIENCE).unwrap();
     for _ in 0..20 {
         world.write(10, 0);
     }
     assert_eq!(engine.get(&own_key(1)).unwrap(), None);
+    let engines = || {
+        let names = fs::read_dir(base.path())
+            .unwrap()
+            .map(|it| it.unwrap().file_name());
+        names
+            .filter(|it| it.to_string_lossy().starts_with("engine-"))
+            .count()
+    };
+    assert!(done.now().is_none() && engines() == 2);
     world.writer.send(Work::Retire { retired });
+    assert_eq!((done.wait().unwrap(), engines()), (Ok(()), 1));
     while world.wait_for(|_| true).applied < Index(20) {}
     assert!((1..=20).all(|index| engine.get(&own_key(index)).unwrap().is_some()));
     drop(engine);
@@ -306,10 +315,10 @@ fn a_defragmentation_waits_for_the_checkpoint_under_way() {
         let (reply, done) = Reply::channel();
         world.writer.send(Work::Defragment { reply });
         world.write(10, 0);
-        assert_eq!(done.wait().unwrap(), Ok(()));
         let EngineReplaced { engine, retired } = world.replaced.wait(PATIENCE).unwrap();
         assert!(engine.get(&own_key(world.index - 1)).unwrap().is_some());
         world.writer.send(Work::Retire { retired });
+        assert_eq!(done.wait().unwrap(), Ok(()));
     }
     world.wait_for(is_made);
     world.stop();
@@ -331,11 +340,14 @@ fn a_defragmentation_is_aborted_if_memory_runs_short_between_its_pages() {
     let defragment = || {
         let (reply, done) = Reply::channel();
         world.writer.send(Work::Defragment { reply });
-        done.wait().unwrap().map_err(|error| error.to_string())
+        done
     };
-    assert!(defragment().unwrap_err().contains("no memory"));
-    assert_eq!(defragment(), Ok(()));
-    let EngineReplaced { engine, .. } = world.replaced.wait(PATIENCE).unwrap();
+    let refused = defragment().wait().unwrap().unwrap_err();
+    assert!(refused.to_string().contains("no memory"));
+    let done = defragment();
+    let EngineReplaced { engine, retired } = world.replaced.wait(PATIENCE).unwrap();
+    world.writer.send(Work::Retire { retired });
+    assert_eq!(done.wait().unwrap(), Ok(()));
     assert!((1..=4).all(|index| engine.get(&own_key(index)).unwrap().is_some()));
     drop(engine);
     world.stop();

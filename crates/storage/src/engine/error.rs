@@ -22,7 +22,7 @@ pub enum EngineError {
     /// No room: the disk or the quota of its owner is full.
     #[error(
         "{engine}: no space left to write to {}: {reason}; free space on this file system or \
-         raise its quota, then start again",
+         raise its quota",
         path.display()
     )]
     Full {

@@ -109,7 +109,9 @@ impl Retired {
     /// fail, and removes its directory. If this is never called the next open
     /// removes it.
     pub fn destroy(self) -> Result<(), EngineError> {
-        remove(&self.dir, &*self.engine)
+        // The live engine has all that this one fails to write.
+        let _unwanted = self.engine.close();
+        super::destroy(&self.dir)
     }
 }
 
@@ -355,13 +357,35 @@ impl EngineDir {
         })
     }
 
-    /// Fails, with the amounts, if the disk has no room for a rewrite of the live engine.
-    pub fn check_rewrite_room(&self) -> Result<(), EngineError> {
+    /// The least and the most disk space that a rewrite of the live engine is expected to take.
+    fn rewrite_bytes(&self) -> Result<(u64, u64), EngineError> {
         let engine = self.engine();
         let (stats, logical_bytes) = (engine.stats()?, engine.tally().unwrap_or_default().bytes);
         let unused_bytes = stats.reclaimable_bytes(logical_bytes);
         let used_bytes = stats.disk_bytes.saturating_sub(unused_bytes);
-        check_room(&self.base, used_bytes.min(logical_bytes))
+        // Pages are not full, so the copy can be larger than its records.
+        let most_bytes = match stats.free_bytes {
+            Some(_) => used_bytes,
+            None => stats.disk_bytes.min(3 * logical_bytes),
+        };
+        Ok((used_bytes.min(logical_bytes), most_bytes + most_bytes / 8))
+    }
+
+    /// Fails, with the amounts, if a rewrite of the live engine cannot fit on the disk. One that may fit is tried.
+    pub fn check_rewrite_room(&self) -> Result<(), EngineError> {
+        let (least_bytes, _) = self.rewrite_bytes()?;
+        check_room(&self.base, least_bytes).map_err(|error| self.explain_rewrite(error))
+    }
+
+    /// Replaces a rewrite's lack of space by an error that names the space for the whole copy. Call it once the
+    /// unfinished copy is removed.
+    pub fn explain_rewrite(&self, error: EngineError) -> EngineError {
+        match (&error, self.rewrite_bytes()) {
+            (EngineError::Full { .. }, Ok((_, most_bytes))) => {
+                check_room(&self.base, most_bytes).err().unwrap_or(error)
+            }
+            _ => error,
+        }
     }
 
     /// Lets the live engine, and a switch to another one, wait when the disk is full. Only the first call counts.
