@@ -158,7 +158,7 @@ hooks:
   # For the checks and the resize before an upgrade, and for each pod of a rollout. Keep it below the --timeout of helm.
   timeoutSeconds: 240
   # true or 1.0.0: use hooks that need no Role, with the limits in README.md. auto: use the others.
-  # false: as auto, but also accept an image whose tag looks like a version before 1.3.0.
+  # false: as auto, but also accept an image whose tag looks like a version before 2.0.0.
   legacy: auto
   podAnnotations: {}
   resources:

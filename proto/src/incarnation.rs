@@ -19,11 +19,6 @@ impl Incarnation {
         self.mark >> 40 == Self::ADMISSION_MARK >> 40 && self.mark >= Self::ADMISSION_MARK
     }
 
-    /// Whether this is a start of a build that enforces rate limits by address.
-    pub fn knows_address_limits(self) -> bool {
-        self.knows_admission() && self.mark >= Self::ADDRESS_LIMITS_MARK
-    }
-
     /// Whether a member of this incarnation does not have the data of one that the cluster knows.
     pub fn has_lost(self, known: Self) -> bool {
         known.number > self.number || known.number == self.number && known.mark != self.mark

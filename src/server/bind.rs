@@ -35,7 +35,8 @@ pub(super) struct Bound {
 
 impl Bound {
     fn new(urls: Vec<EtcdUrl>, socket: Listener, tls: Option<Arc<Handshakes>>) -> Self {
-        let urls: Vec<_> = urls.iter().map(|url| url.or_port(socket.port())).collect();
+        let port = socket.tcp_address().map(|it| it.port());
+        let urls: Vec<_> = urls.iter().map(|url| url.or_port(port)).collect();
         Self {
             urls: urls.into(),
             socket,

@@ -34,8 +34,8 @@ fn cautions(config: &Config) -> impl Iterator<Item = &'static str> {
     let cautions = [
         (
             config.cluster.force_new,
-            "--force-new-cluster can evict all other members at the next start, and does so at the start that upgrades \
-             1.3.0. Remove it, unless the cluster has lost its quorum for good",
+            "--force-new-cluster can evict all other members at the next start. Remove it, unless the cluster has \
+             lost its quorum for good",
         ),
         (
             config.listen.gateway && config.listen.cors == Allowed::All,

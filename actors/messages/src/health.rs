@@ -42,7 +42,7 @@ pub struct Report {
     /// How much of a round trip the sender's own load may explain.
     #[prost(uint64, tag = "8")]
     pub queueing_ms: u64,
-    /// The largest snapshot for which it has disk space and memory to spare. Releases through 1.3.0 send none.
+    /// The largest snapshot for which it has disk space and memory to spare.
     #[prost(uint64, tag = "9")]
     pub snapshot_room_bytes: u64,
 }

@@ -11,10 +11,12 @@
 #![forbid(unsafe_code)]
 
 mod held;
+mod lock;
 #[cfg(test)]
 mod tests;
 
 pub use held::Held;
+pub use lock::HeldLock;
 
 use std::collections::BTreeMap;
 use std::io;

@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RecursiveRwLock};
+use rusd_held_files::HeldLock;
 
 use self::flusher::Flusher;
-use self::lock::DirLock;
 use crate::engine::{
     Capabilities, Direction, Engine, EngineDir, EngineError, EngineKind, EngineOptions,
     EngineStats, Tally, Tree, Visit, WriteBatch,
@@ -108,7 +108,7 @@ struct Inner {
     /// Why a flush or a switch failed. The kernel may have dropped the pages, so a later success proves nothing.
     failure: OnceLock<String>,
     /// It is the last field, so that it is released after the engine is dropped.
-    lock: Mutex<Option<DirLock>>,
+    lock: Mutex<Option<HeldLock>>,
 }
 
 impl Inner {
@@ -138,7 +138,7 @@ impl Backend {
             kind: config.engine,
             cache_bytes: config.cache_size_mb.saturating_mul(1 << 20),
         };
-        let lock = DirLock::take(&config.data_dir)?;
+        let lock = lock::take(&config.data_dir)?;
         let dir = EngineDir::open(&config.data_dir, &options)?;
         let inner = Arc::new(Inner {
             dir,

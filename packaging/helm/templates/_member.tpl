@@ -102,7 +102,6 @@ spec:
             secretKeyRef: {name: {{ .Values.peerTLS.existingTokenSecret | default (print $name "-token") | quote }}, key: token}
         {{- end }}
         {{- if $hasPassword }}
-        {{- /* An older image ignores this variable, and would exit at the flag. */}}
         - {name: RUSD_INITIAL_ROOT_PASSWORD_FILE, value: {{ print "/etc/rusd/initial-root/" .Values.auth.passwordKey | quote }}}
         {{- end }}
         {{- if and .Values.adoptEtcdData (eq (include "rusd.auth" .) "true") }}

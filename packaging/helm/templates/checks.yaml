@@ -1,10 +1,6 @@
 {{- /* Refuses values that the schema cannot judge. It renders no object. */}}
 {{- $name := include "rusd.name" . }}
 
-{{- $step := "upgrade to the chart and the image 1.3.0 first" }}
-{{- if eq (toString .Values.hooks.legacy) "1.1.0" }}
-  {{- fail (printf "hooks.legacy is 1.1.0, but this chart needs rusd 1.3.0 or later: %s, and unset that value" $step) }}
-{{- end }}
 {{- if ne (toString .Values.hooks.legacy) "false" }}
   {{- $images := dict "image.tag" (print ":" .Values.image.tag) }}
   {{- range (((lookup "apps/v1" "StatefulSet" .Release.Namespace $name).spec).template).spec | default dict | dig "containers" list }}
@@ -13,8 +9,8 @@
     {{- end }}
   {{- end }}
   {{- range $place, $image := $images }}
-    {{- with regexFind `:v?1\.[012]($|[-._@][^/]*$)` $image }}
-      {{- fail (printf "%s is %s, but this chart needs rusd 1.3.0 or later: %s. If that tag is no version of rusd, set hooks.legacy=false" $place (trimPrefix ":" .) $step) }}
+    {{- with regexFind `:v?1\.[0-3]($|[-._@][^/]*$)` $image }}
+      {{- fail (printf "%s is %s, but this chart needs rusd 2.0.0 or later: upgrade to the chart and the image 2.0.0 first. If that tag is no version of rusd, set hooks.legacy=false" $place (trimPrefix ":" .)) }}
     {{- end }}
   {{- end }}
 {{- end }}

@@ -1,31 +1,10 @@
-//! A file lock that is released when it is dropped.
+//! The locks on a member's files, and who holds them.
 
 use std::fs::File;
 use std::io::Read;
-use std::ops::Deref;
 use std::os::unix::fs::MetadataExt;
 
-/// A file that is locked with flock(2).
-///
-/// Closing the file is not enough to release the lock. A child process that another thread has forked shares the
-/// descriptor until it calls exec.
-#[derive(Debug)]
-pub(super) struct HeldLock(pub(super) File);
-
-impl Deref for HeldLock {
-    type Target = File;
-
-    fn deref(&self) -> &File {
-        &self.0
-    }
-}
-
-impl Drop for HeldLock {
-    fn drop(&mut self) {
-        // After a failure, closing the last descriptor still releases the lock.
-        let _released = self.0.unlock();
-    }
-}
+pub(super) use rusd_held_files::HeldLock;
 
 /// The ID of the process that holds the lock on a file.
 ///

@@ -148,12 +148,6 @@ impl<'a> Reader<'a> {
         self.count(1)?;
         let (value, anchor) = match event {
             Event::Scalar(text, style, anchor, tag) => {
-                if text.contains(":\t") {
-                    let line = self.line;
-                    self.oddities.push(format!(
-                        "line {line}: this value has a tab after a colon: write a space unless you mean a tab"
-                    ));
-                }
                 (scalar(&text, style, tag.as_deref()), anchor)
             }
             Event::SequenceStart(anchor, _) => (self.list(depth)?, anchor),
@@ -428,9 +422,7 @@ mod tests {
             ("k:\t\r\n  x:\t1\r\n", table(&[("x", Yaml::Int(1))])),
             ("k:\t{x:\t1}", table(&[("x", Yaml::Int(1))])),
         ] {
-            let Document { root, oddities } = read(written).unwrap();
-            let warns = oddities.iter().any(|it| it.contains("has a tab"));
-            assert_eq!(warns, value == text("a:\tb"), "{written:?}");
+            let root = read(written).unwrap().root;
             assert_eq!(root, table(&[("k", value)]), "{written:?}");
         }
     }

@@ -96,9 +96,7 @@ async fn leads_to(url: &EtcdUrl, listener: &Listener) -> bool {
         return path.display().to_string() == listener.describe();
     }
     let own = listener
-        .describe()
-        .parse::<SocketAddr>()
-        .ok()
+        .tcp_address()
         .filter(|own| url.port() == Some(own.port()));
     let (Some(own), Some(host)) = (own, url.host()) else {
         return false;

@@ -34,13 +34,12 @@ var buildLastImage = sync.OnceValues(func() (string, error) {
 	if server == "" {
 		return "", errors.New("RUSD_TEST_LAST_RELEASE is not set")
 	}
-	return shell(`cd "$IMAGES"; cp -al rusd last
-		cp --remove-destination "$RUSD" last/usr/local/bin/rusd
-		cp --remove-destination "$RUSDCTL" last/usr/local/bin/rusdctl
-		# The image of static programs has no libraries.
-		ldd "$RUSD" "$RUSDCTL" | grep -oP '/\S+(?= \(0x)' | sort -u | xargs -I{} install -D {} "last{}"
-		install -m 644 -t last/etc /etc/ld.so.cache`,
-		"RUSD="+server, "RUSDCTL="+filepath.Join(filepath.Dir(server), "rusdctl"), "IMAGES="+directory("images"))
+	return shell(`programs=$IMAGES/last-programs; mkdir "$programs"
+		ln -s "$RUSD" "$programs/rusd"
+		ln -s "$RUSDCTL" "$RUSDUTL" "$programs"
+		packaging/rootfs.sh "$programs" "$ETCDCTL" "$IMAGES/last"`,
+		"RUSD="+server, "RUSDCTL="+filepath.Join(filepath.Dir(server), "rusdctl"), "RUSDUTL="+h.RusdutlBin(),
+		"ETCDCTL="+h.EtcdctlBin(), "IMAGES="+directory("images"))
 })
 
 type mount struct {

@@ -222,5 +222,4 @@ func TestValuesSelectTheLogin(t *testing.T) {
 	r.refuses("helm template rusd packaging/helm --set auth.enabled=yes", "auth")
 	const install = "helm install rusd packaging/helm --dry-run=server --set "
 	r.run(install + "hooks.legacy=1.0.0 | grep RUSD_INITIAL_ROOT_PASSWORD_FILE")
-	r.run(install + "image.tag=1.3.0 | grep 'WARNING: The image 1.3.0 does not enable authentication'")
 }

@@ -174,14 +174,14 @@ func TestReturnToTheHooksWithoutARole(t *testing.T) {
 	r.run("helm test rusd")
 }
 
-func TestAnInstalledImageBefore130IsRefused(t *testing.T) {
+func TestAnInstalledImageBefore200IsRefused(t *testing.T) {
 	r := newRelease(t, "installed")
 	const render = "helm template rusd packaging/helm --set peerTLS.enabled=false"
-	r.run(render + `,hooks.legacy=false,image.tag=1.2.0 --show-only templates/statefulset.yaml |
+	r.run(render + `,hooks.legacy=false,image.tag=1.3.0 --show-only templates/statefulset.yaml |
 		sed 's/^  replicas: .*/  replicas: 0/' | kubectl create -f -`)
 	const again = " --dry-run=server --take-ownership"
-	r.refuses(render+again, "the installed image is 1.2.0, but this chart needs rusd 1.3.0 or later: upgrade to the chart")
+	r.refuses(render+again, "the installed image is 1.3.0, but this chart needs rusd 2.0.0 or later: upgrade to the chart")
 	r.run(render + ",hooks.legacy=false" + again)
-	r.run("kubectl set image statefulset/rusd rusd=registry:1.2/rusd:1.3.0")
+	r.run("kubectl set image statefulset/rusd rusd=registry:1.3/rusd:2.0.0")
 	r.run(render + again)
 }

@@ -14,11 +14,11 @@ pub(super) fn open_names(cluster: &Observed<'_>, found: &mut Findings) {
         found.add(
             Level::Warning,
             format!(
-                "Anyone who can connect to a peer port can read and write all keys in the name of {open}. etcd and \
-                 rusd 1.3.0 do not sign their requests."
+                "Anyone who can connect to a peer port can read and write all keys in the name of {open}. etcd does \
+                 not sign its requests."
             ),
             format!(
-                "Run this version of rusd on {open}. Start or remove a member that is down, even if it is upgraded. \
+                "Run rusd on {open}. Start or remove a member that is down, even if it is upgraded. \
                  Until then, keep others away from the peer ports."
             ),
         );

@@ -1,6 +1,4 @@
 //! Rate limits by address. The log and the storage have each as the limit of a user with a reserved name.
-//!
-//! Release 1.3.0 therefore stores, lists and deletes such a limit like any other, and applies it to no request.
 
 use core::net::IpAddr;
 

@@ -6,35 +6,25 @@
 use std::fs::{self, File, TryLockError};
 use std::path::Path;
 
+use rusd_held_files::HeldLock;
+
 use crate::engine::EngineError;
 
-/// The file `LOCK` of a directory, locked with flock(2).
-pub(super) struct DirLock(File);
-
-impl DirLock {
-    /// Creates the directory if it is absent.
-    pub(super) fn take(dir: &Path) -> Result<Self, EngineError> {
-        let failed = |action, error| EngineError::io("backend", dir, action, &error);
-        fs::create_dir_all(dir).map_err(|error| failed("create", error))?;
-        let file = File::options()
-            .append(true)
-            .create(true)
-            .open(dir.join("LOCK"));
-        let file = file.map_err(|error| failed("open LOCK", error))?;
-        match file.try_lock() {
-            Ok(()) => Ok(Self(file)),
-            Err(TryLockError::WouldBlock) => {
-                let reason = "another backend or process has it open; close that first";
-                Err(EngineError::fatal("backend", dir, reason))
-            }
-            Err(TryLockError::Error(error)) => Err(failed("lock", error)),
+/// Locks the file `LOCK` of a directory. Creates the directory if it is absent.
+pub(super) fn take(dir: &Path) -> Result<HeldLock, EngineError> {
+    let failed = |action, error| EngineError::io("backend", dir, action, &error);
+    fs::create_dir_all(dir).map_err(|error| failed("create", error))?;
+    let file = File::options()
+        .append(true)
+        .create(true)
+        .open(dir.join("LOCK"));
+    let file = file.map_err(|error| failed("open LOCK", error))?;
+    match file.try_lock() {
+        Ok(()) => Ok(HeldLock(file)),
+        Err(TryLockError::WouldBlock) => {
+            let reason = "another backend or process has it open; close that first";
+            Err(EngineError::fatal("backend", dir, reason))
         }
-    }
-}
-
-impl Drop for DirLock {
-    /// Closing the file is not enough, because a forked child shares the descriptor until it calls exec.
-    fn drop(&mut self) {
-        let _released_with_the_last_descriptor = self.0.unlock();
+        Err(TryLockError::Error(error)) => Err(failed("lock", error)),
     }
 }

@@ -148,21 +148,21 @@ impl Listener {
         })
     }
 
-    /// The port that it got. None for a Unix socket.
-    pub fn port(&self) -> Option<u16> {
+    /// The address that it got. None for a Unix socket.
+    pub fn tcp_address(&self) -> Option<SocketAddr> {
         match self {
-            Self::Tcp(listener) => listener.local_addr().ok().map(|it| it.port()),
+            Self::Tcp(listener) => listener.local_addr().ok(),
             Self::Unix(..) => None,
         }
     }
 
-    /// The address it got, for logs.
+    /// Its address or its path, for logs.
     pub fn describe(&self) -> String {
         match self {
-            Self::Tcp(listener) => listener
-                .local_addr()
-                .map_or_else(|e| e.to_string(), |a| a.to_string()),
             Self::Unix(_, path) => path.display().to_string(),
+            Self::Tcp(_) => self
+                .tcp_address()
+                .map_or_else(String::new, |it| it.to_string()),
         }
     }
 

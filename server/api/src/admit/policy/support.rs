@@ -4,8 +4,8 @@ use crate::Api;
 use crate::services::cluster::Cluster;
 use rusd_messages::MemberId;
 use rusd_proto::rusdpb::policy_change::Kind;
-use rusd_proto::{Code, EtcdError, Incarnation};
-use rusd_state::policy::{self, address};
+use rusd_proto::{Code, EtcdError};
+use rusd_state::policy;
 
 /// Why a member prevents a new policy, and the remedy. `is_etcd` is None unless it is connected.
 /// While there are policies, the peers already refuse etcd.
@@ -23,32 +23,19 @@ fn obstacle(
     }
 }
 
-/// The same for a limit by address, from the last start of the member.
-fn obstacle_to_address(start: Option<&Incarnation>) -> Option<&'static str> {
-    match start {
-        Some(start) if start.knows_address_limits() => None,
-        Some(_) => Some("last ran rusd 1.3.0 or older, which has no limits by address: upgrade it"),
-        None => Some("has not started, and its support is unknown: start it or remove it"),
-    }
-}
-
 impl Api {
     /// The IDs of all members, unless one of them prevents the change. None prevents a deletion.
     pub(super) fn members_that_allow(&self, change: &Kind) -> Result<Vec<u64>, EtcdError> {
         let is_deletion = matches!(change, Kind::DeleteQuota(_) | Kind::DeleteLimit(_));
-        let is_by_address = matches!(change, Kind::SetLimit(it) if address::of(&it.user).is_some());
         let cluster = Cluster::of(&self.context);
         let (own, members) = (cluster.consensus().member(), cluster.members());
         let has_policies = !self.policies.meters().policies.is_empty();
         let published = cluster.published().load();
         for member in members.iter().filter(|it| it.id != own.0 && !is_deletion) {
             let id = MemberId(member.id);
-            let (is_etcd, start) = (
-                cluster.connections().is_etcd(id),
-                published.incarnations.get(&id),
-            );
-            let of_address = obstacle_to_address(start).filter(|_| is_by_address);
-            if let Some(reason) = obstacle(is_etcd, start.is_some(), has_policies).or(of_address) {
+            let is_etcd = cluster.connections().is_etcd(id);
+            let last_ran_rusd = published.incarnations.contains_key(&id);
+            if let Some(reason) = obstacle(is_etcd, last_ran_rusd, has_policies) {
                 let name = member.name.escape_default();
                 let text = format!(
                     "quotas and limits need the support of every member, and member {id} (\"{name}\") {reason}"
@@ -62,18 +49,6 @@ impl Api {
 
 #[cfg(test)]
 mod tests {
-    use rusd_proto::Incarnation;
-
-    #[test]
-    fn a_limit_by_address_needs_a_start_that_enforces_it() {
-        let allows =
-            |mark| super::obstacle_to_address(Some(&Incarnation { number: 1, mark })).is_none();
-        assert!(allows(Incarnation::ADDRESS_LIMITS_MARK));
-        assert!(!allows(Incarnation::ADMISSION_MARK | u64::from(u32::MAX)));
-        assert!(!allows(u64::MAX), "a wholly random mark has no level");
-        assert!(super::obstacle_to_address(None).is_some());
-    }
-
     #[test]
     fn only_a_member_that_may_be_shut_out_prevents_a_change() {
         for (is_etcd, last_ran_rusd, has_policies, is_allowed) in [
