@@ -5,6 +5,8 @@ use criterion::{Criterion, criterion_group, criterion_main};
 use rusd::storage::{Backend, BackendConfig, MvccStore};
 use rusd_storage::engine::EngineKind;
 
+/// A sync for each put would hide the cost of the facade.
+const FLUSH_INTERVAL_MS: u64 = 100;
 const KEYS: usize = 2000;
 const VALUE: &[u8] = &[7; 256];
 
@@ -13,12 +15,14 @@ fn compare(criterion: &mut Criterion, engine: EngineKind) {
     let facade = BackendConfig {
         data_dir: dir.path().join("facade"),
         compression: engine == EngineKind::Store,
+        flush_interval_ms: FLUSH_INTERVAL_MS,
         ..BackendConfig::default()
     };
     let facade = MvccStore::new(Backend::new(facade).unwrap()).unwrap();
     let wrapped = rusd_storage::BackendConfig {
         data_dir: dir.path().join("crate"),
         engine,
+        flush_interval_ms: FLUSH_INTERVAL_MS,
         ..Default::default()
     };
     let wrapped = rusd_storage::Backend::new(wrapped).unwrap();

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use rusd_storage::backend::GroupCommit;
 use rusd_storage::engine::{Direction, Engine, EngineDir, EngineKind, WriteBatch};
 use rusd_storage::{KeyRange, Views};
 
@@ -21,7 +22,7 @@ pub struct BackendConfig {
     pub data_dir: PathBuf,
     /// The size of the engine's cache, in MiB.
     pub cache_size_mb: u64,
-    /// The time within which a write becomes durable. With 0, a write is durable when it returns.
+    /// The time within which a write becomes durable. With 0, the default, a write is durable when it returns.
     pub flush_interval_ms: u64,
     /// Whether a new directory compresses the values of its [`MvccStore`](super::MvccStore). An existing directory
     /// keeps its format.
@@ -57,6 +58,7 @@ pub struct Backend {
 pub(super) struct History {
     pub(super) writer: Arc<Mutex<rusd_storage::MvccStore>>,
     pub(super) views: Views,
+    commits: Arc<GroupCommit>,
 }
 
 impl Backend {
@@ -242,11 +244,32 @@ impl Backend {
         }
         let store = rusd_storage::MvccStore::new(self.files.clone())?;
         let (views, writer) = (store.views(), Arc::new(Mutex::new(store)));
-        Ok(self.history.get_or_init(|| History { writer, views }))
+        Ok(self.history.get_or_init(|| History {
+            writer,
+            views,
+            commits: Arc::default(),
+        }))
     }
 }
 
 impl History {
+    /// Stages a write, and commits it together with those of other threads. Readers see it only after that commit.
+    pub(super) fn write<T>(
+        &self,
+        stage: impl FnOnce(&mut rusd_storage::MvccStore) -> rusd_storage::StorageResult<T>,
+    ) -> rusd_storage::StorageResult<T> {
+        let commit = || {
+            let mut store = self.writer.lock();
+            // Nothing was written, or a compaction has committed it.
+            match store.current_revision() == self.views.peek().revision() {
+                true => Ok(()),
+                false => store.commit(),
+            }
+        };
+        self.commits
+            .write(|| stage(&mut self.writer.lock()), commit)
+    }
+
     /// Compacts to `revision`, and removes the superseded records. Writes continue between its steps.
     pub(super) fn compact(&self, revision: i64) -> rusd_storage::StorageResult<()> {
         if revision <= 0 {

@@ -121,7 +121,8 @@ pub struct TxnResult {
     pub results: Vec<TxnOpResult>,
 }
 
-/// A multi-version store. Threads can share it: writes run one at a time, and reads do not delay them.
+/// A multi-version store. Threads can share it: writes run one at a time and share their syncs, and
+/// reads do not delay them.
 ///
 /// A range is `[start, end)`. An empty `end` selects the one key `start`, and `b"\0"` selects all keys from `start` on.
 #[derive(Clone)]
@@ -142,18 +143,24 @@ impl MvccStore {
     pub fn put(&self, key: &[u8], value: &[u8], lease: i64) -> StorageResult<(i64, KeyValue)> {
         check_put(key, value)?;
         let _open = self.backend.enter()?;
-        let (revision, stored) = self.history.writer.lock().put(key, value, lease)?;
+        let (revision, stored) = self
+            .history
+            .write(|it| it.stage_put(key, value, lease.into()))?;
         Ok((revision.main.0, stored.into()))
     }
 
     /// Deletes a range. Returns the store's revision, which moves only if a key existed, and the deleted keys.
     pub fn delete_range(&self, start: &[u8], end: &[u8]) -> StorageResult<(i64, Vec<KeyValue>)> {
         let _open = self.backend.enter()?;
-        let mut store = self.history.writer.lock();
-        let deleted = store.range(start, end, At::Newest, 0, false)?;
-        store.delete_range(start, end)?;
-        let revision = store.current_revision().0;
-        drop(store);
+        let (start, end) = (Bytes::copy_from_slice(start), Bytes::copy_from_slice(end));
+        let delete = [inner::TxnOp::Delete(KeyRange::from_wire(
+            start.clone(),
+            end.clone(),
+        ))];
+        let (revision, deleted) = self.history.write(|store| {
+            let deleted = store.range(&start, &end, At::Newest, 0, false)?;
+            Ok((store.stage_txn(&[], &delete, &[])?.revision.0, deleted))
+        })?;
         Ok((revision, RangeResult::from(deleted).kvs))
     }
 
@@ -185,9 +192,7 @@ impl MvccStore {
         let _open = self.backend.enter()?;
         let done = self
             .history
-            .writer
-            .lock()
-            .txn(&compares, &success, &failure)?;
+            .write(|it| it.stage_txn(&compares, &success, &failure))?;
         let results = done.results.into_iter().map(|result| match result {
             inner::TxnOpResult::Put(revision) => TxnOpResult::Put(revision.main.0),
             inner::TxnOpResult::Deleted(keys) => TxnOpResult::Deleted(keys),

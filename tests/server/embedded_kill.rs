@@ -80,3 +80,47 @@ fn flushed_writes_and_those_older_than_the_interval_survive_a_kill() {
         }
     }
 }
+
+#[test]
+fn with_the_defaults_each_acknowledged_write_of_each_thread_survives_a_crash() {
+    const THREADS: u8 = 4;
+    const WRITES: u8 = 10;
+    let open = |dir: &Path, compression| {
+        let interval = BackendConfig::default().flush_interval_ms;
+        let backend = open(dir, "default", interval, compression);
+        (MvccStore::new(backend.clone()).unwrap(), backend)
+    };
+    if let Some(dir) = std::env::var_os(DIR) {
+        let stores = [false, true].map(|compression| open(dir.as_ref(), compression));
+        std::thread::scope(|scope| {
+            for (store, backend) in &stores {
+                for thread in 0..THREADS {
+                    scope.spawn(move || {
+                        for key in (0..WRITES).map(|n| [thread, n]) {
+                            backend.put("kv", &key, b"").unwrap();
+                            store.put(b"gone", b"", 0).unwrap();
+                            store.delete_range(b"gone", b"").unwrap();
+                            store.put(&key, b"", 0).unwrap();
+                            assert_eq!(store.range(&key, b"", 0, 0, true).unwrap().count, 1);
+                        }
+                    });
+                }
+            }
+        });
+        // No destructor runs, so nothing is flushed.
+        std::process::exit(0);
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let program = Command::new(std::env::current_exe().unwrap())
+        .arg("embedded_kill::with_the_defaults")
+        .env(DIR, dir.path())
+        .output()
+        .unwrap();
+    assert!(program.status.success(), "{program:?}");
+    for compression in [false, true] {
+        let (store, backend) = open(dir.path(), compression);
+        let in_tree = backend.scan("kv", b"", b"", 0).unwrap().len();
+        let in_store = store.range(b"\0", b"\0", 0, 0, true).unwrap().count;
+        assert_eq!([in_tree, in_store], [usize::from(THREADS * WRITES); 2]);
+    }
+}

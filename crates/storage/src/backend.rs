@@ -5,6 +5,7 @@
 //! so [`MvccStore::new`](crate::MvccStore::new) sits on top of it.
 
 mod flusher;
+mod group;
 mod lock;
 
 use std::io::{Read, Write};
@@ -18,6 +19,7 @@ use parking_lot::{Mutex, RecursiveRwLock};
 use rusd_held_files::HeldLock;
 
 use self::flusher::Flusher;
+pub use self::group::GroupCommit;
 use crate::engine::{
     Capabilities, Direction, Engine, EngineDir, EngineError, EngineKind, EngineOptions,
     EngineStats, Tally, Tree, Visit, WriteBatch,
@@ -49,7 +51,7 @@ pub struct BackendConfig {
     pub engine: EngineKind,
     /// Memory for the engine's cache, in MiB.
     pub cache_size_mb: u64,
-    /// How long a write may wait until it survives power loss. 0: every write does on return.
+    /// How long a write may wait until it survives power loss. 0, the default: every write does on return.
     pub flush_interval_ms: u64,
     /// How values are compressed.
     pub compression: Compression,
@@ -61,7 +63,7 @@ impl Default for BackendConfig {
             data_dir: PathBuf::from("default.rusd"),
             engine: EngineKind::default(),
             cache_size_mb: 256,
-            flush_interval_ms: 100,
+            flush_interval_ms: 0,
             compression: Compression::None,
         }
     }
@@ -105,6 +107,8 @@ struct Inner {
     gate: RecursiveRwLock<()>,
     /// Held by whoever writes, or wants nobody to write.
     writing: Mutex<()>,
+    /// Shares a flush among the threads that wait for one.
+    flushes: GroupCommit,
     /// Why a flush or a switch failed. The kernel may have dropped the pages, so a later success proves nothing.
     failure: OnceLock<String>,
     /// It is the last field, so that it is released after the engine is dropped.
@@ -145,6 +149,7 @@ impl Backend {
             data_dir: config.data_dir,
             gate: RecursiveRwLock::new(()),
             writing: Mutex::new(()),
+            flushes: GroupCommit::default(),
             failure: OnceLock::new(),
             lock: Mutex::new(Some(lock)),
         });
@@ -457,16 +462,15 @@ impl Engine for Backend {
     }
 
     fn write(&self, batch: &WriteBatch) -> Result<(), EngineError> {
-        {
+        let write = || {
             let _writer = self.inner.writing.lock();
             self.inner.check_flushes()?;
-            self.inner.dir.engine().write(batch)?;
-        }
+            self.inner.dir.engine().write(batch)
+        };
         match &self.flusher {
-            Some(flusher) => flusher.wrote(),
-            None => self.persist()?,
+            Some(flusher) => write().map(|()| flusher.wrote()),
+            None => self.inner.flushes.write(write, || self.persist()),
         }
-        Ok(())
     }
 
     fn persist(&self) -> Result<(), EngineError> {
@@ -506,7 +510,6 @@ mod tests {
     fn open(dir: &Path) -> Backend {
         let config = BackendConfig {
             data_dir: dir.to_owned(),
-            flush_interval_ms: 0,
             ..BackendConfig::default()
         };
         Backend::new(config).unwrap()

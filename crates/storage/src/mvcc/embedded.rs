@@ -241,11 +241,21 @@ impl MvccStore {
         value: &[u8],
         lease: impl Into<LeaseId>,
     ) -> StorageResult<(RecordRevision, KeyValue)> {
+        let stored = self.stage_put(key, value, lease.into())?;
+        self.commit().map(|()| stored)
+    }
+
+    /// As [`put`](Self::put), but the engine and readers get the write only at the next [`commit`](Self::commit).
+    pub fn stage_put(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        lease: LeaseId,
+    ) -> StorageResult<(RecordRevision, KeyValue)> {
         self.check_commits()?;
         let mut txn = self.begin();
         let change = txn.put(key, value, lease).clone();
         txn.end();
-        self.commit()?;
         Ok((
             change.revision,
             Record {
@@ -286,6 +296,17 @@ impl MvccStore {
         success: &[TxnOp],
         failure: &[TxnOp],
     ) -> StorageResult<TxnResult> {
+        let result = self.stage_txn(compares, success, failure)?;
+        self.commit().map(|()| result)
+    }
+
+    /// As [`txn`](Self::txn), but the engine and readers get the writes only at the next [`commit`](Self::commit).
+    pub fn stage_txn(
+        &mut self,
+        compares: &[Compare],
+        success: &[TxnOp],
+        failure: &[TxnOp],
+    ) -> StorageResult<TxnResult> {
         self.check_commits()?;
         let mut succeeded = true;
         for compare in compares {
@@ -305,7 +326,6 @@ impl MvccStore {
             });
         }
         txn.end();
-        self.commit()?;
         Ok(TxnResult {
             succeeded,
             revision: self.revision,
@@ -331,8 +351,8 @@ impl MvccStore {
         }
     }
 
-    /// Seals, writes and publishes what was done since the last time. The calls above do it themselves; after
-    /// [`compact`](Self::compact) and [`compact_step`](Self::compact_step) it is up to the caller.
+    /// Seals, writes and publishes what was done since the last time. The caller must do that after a staged write,
+    /// [`compact`](Self::compact) and [`compact_step`](Self::compact_step).
     pub fn commit(&mut self) -> StorageResult<()> {
         self.check_commits()?;
         let applied = LogPosition {
