@@ -10,8 +10,9 @@
 //!
 //! The watches of all feeds with the same credentials share one stream to a member (`stream`).
 //!
-//! A member ends a shared stream whenever anybody loses read access, before it sends a later write. So a watcher gets
-//! the events of a watch on the cluster only after a check that began after that watch was created (`access`).
+//! A member ends a shared stream whenever anybody loses read access or signs out, before it sends a later write. So a
+//! watcher gets the events of a watch on the cluster only after a check that began after that watch was created
+//! (`access`).
 
 mod access;
 mod feed;

@@ -334,6 +334,26 @@ func TestTheClientResumesThePermittedWatches_W08(t *testing.T) {
 	}
 }
 
+// The proxy's watch on the member has the first token, and the second watcher shares it.
+func TestASignOutEndsAWatchThroughTheProxy_A04(t *testing.T) {
+	nobody := rusdWithAuth(t)
+	proxy := harness.Need(harness.StartProxy(harness.SubjectBin(), "grpc-proxy", "--endpoints="+nobody.side.Server.Addr))(t)
+	t.Cleanup(proxy.Close)
+	conn := harness.Need(harness.Dial(proxy.Addr))(t)
+	defer conn.Close()
+	root, first, second := nobody.logIn("root"), nobody.logIn("ann"), nobody.logIn("ann")
+	kept, lost := first.watch(conn), second.watch(conn)
+	root.must("put a before")
+	getsNext(t, kept, "before")
+	getsNext(t, lost, "before")
+	second.loses(root, signOut)
+	root.must("put a later")
+	getsNext(t, kept, "later")
+	if got, err := lost.Recv(); status.Code(err) != codes.Unavailable {
+		t.Errorf("the signed-out watcher gets %v, %v", got, err)
+	}
+}
+
 func TestASignedTokenEndsWithItsPasswordOrItsUser_A05(t *testing.T) {
 	nobody := rusdWithAuth(t, signedTokens(t, ""))
 	root := nobody.logIn("root")

@@ -18,7 +18,10 @@ const TOKENS_MAX: usize = 65_536;
 
 /// See the module.
 #[derive(Default)]
-pub struct SimpleTokens(RwLock<BTreeMap<u64, Token>>);
+pub struct SimpleTokens {
+    tokens: RwLock<BTreeMap<u64, Token>>,
+    sign_outs: AtomicU64,
+}
 
 struct Token {
     text: String,
@@ -91,12 +94,20 @@ impl SimpleTokens {
         if let Some(token) = self.write().remove(&number) {
             token.sign_out();
         }
+        // Also for a token that has expired here. Another member may have accepted it for a proxy's watcher.
+        self.sign_outs.fetch_add(1, Release);
+    }
+
+    /// Grows with each sign-out that this member has applied, or may have skipped.
+    pub fn sign_outs(&self) -> u64 {
+        self.sign_outs.load(Acquire)
     }
 
     /// Ends all tokens and their sessions. A snapshot does not say which sign-outs it has skipped.
     pub fn sign_out_all(&self) {
         let tokens = std::mem::take(&mut *self.write());
         tokens.into_values().for_each(Token::sign_out);
+        self.sign_outs.fetch_add(1, Release);
     }
 
     /// Frees the tokens whose last use was before this time. Lookups continue while it searches for them.
@@ -105,7 +116,7 @@ impl SimpleTokens {
     /// out there.
     pub fn remove_unused_since(&self, before_ms: u64) {
         let is_used = |token: &Token| token.used_ms.load(Relaxed) >= before_ms || token.is_held();
-        let tokens = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let tokens = self.tokens.read().unwrap_or_else(PoisonError::into_inner);
         let unused = tokens.iter().filter(|(_, token)| !is_used(token));
         let unused: Vec<u64> = unused.map(|(number, _)| *number).collect();
         drop(tokens);
@@ -121,7 +132,7 @@ impl SimpleTokens {
 
     /// Whose token this is, unless it has been idle for more than `ttl_ms`.
     pub fn user(&self, text: &[u8], now_ms: u64, ttl_ms: u64) -> Option<Arc<str>> {
-        let tokens = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let tokens = self.tokens.read().unwrap_or_else(PoisonError::into_inner);
         let (_, token) = find(&tokens, text)?;
         let idle_ms = now_ms.saturating_sub(token.used_ms.load(Relaxed));
         if idle_ms > ttl_ms {
@@ -133,7 +144,7 @@ impl SimpleTokens {
 
     /// The session of a token, also of an expired one.
     pub fn session(&self, text: &[u8]) -> Option<Session> {
-        let tokens = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let tokens = self.tokens.read().unwrap_or_else(PoisonError::into_inner);
         find(&tokens, text).map(|(number, token)| Session {
             number,
             is_signed_out: token.is_signed_out.clone(),
@@ -141,7 +152,7 @@ impl SimpleTokens {
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, BTreeMap<u64, Token>> {
-        self.0.write().unwrap_or_else(PoisonError::into_inner)
+        self.tokens.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -191,6 +202,15 @@ mod tests {
         drop(sessions);
         tokens.remove_unused_since(1);
         assert!(tokens.write().is_empty());
+    }
+
+    #[test]
+    fn a_04_sign_outs_count_also_if_the_token_is_unknown_or_the_entry_was_skipped() {
+        let tokens = SimpleTokens::default();
+        tokens.sign_out(7);
+        assert_eq!(tokens.sign_outs(), 1);
+        tokens.sign_out_all();
+        assert_eq!(tokens.sign_outs(), 2);
     }
 
     #[test]

@@ -84,9 +84,15 @@ impl Authorizer<'_> {
             .user
     }
 
-    /// See [`Auth::withdrawals`].
-    pub(crate) fn withdrawals(self) -> u64 {
-        self.guard().views.load().withdrawals()
+    /// Grows whenever a receiver of this caller's events may have lost access: see [`Auth::withdrawals`].
+    /// A proxy passes events to the holders of other tokens, so every sign-out counts for it.
+    pub(crate) fn withdrawals(self, caller: &Caller) -> u64 {
+        let guard = self.guard();
+        let sign_outs = match guard.credentials.tokens {
+            Tokens::Simple { .. } if caller.shares_events => guard.issued.sign_outs(),
+            _ => 0,
+        };
+        guard.views.load().withdrawals() + sign_outs
     }
 
     /// Checks what a call needs whatever its request says.

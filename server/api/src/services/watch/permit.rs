@@ -77,7 +77,7 @@ pub(super) struct Permit {
 #[derive(Debug)]
 struct State {
     caller: Caller,
-    /// [`Auth::withdrawals`](rusd_state::auth::Auth::withdrawals) at the last check.
+    /// [`Authorizer::withdrawals`] at the last check.
     withdrawals: u64,
     /// The create requests that the hub has yet to answer, in order. The stream's credits bound them.
     creating: VecDeque<Arc<Range>>,
@@ -87,8 +87,8 @@ struct State {
 impl Permit {
     pub(super) fn new(context: Arc<Context>, ranges: Arc<Ranges>, caller: Caller) -> Self {
         let state = Mutex::new(State {
+            withdrawals: Authorizer::of(&context).withdrawals(&caller),
             caller,
-            withdrawals: Authorizer::of(&context).withdrawals(),
             creating: VecDeque::new(),
             watches: HashMap::new(),
         });
@@ -151,7 +151,7 @@ impl Permit {
     /// A failure leaves `state.withdrawals` behind, so that the other side of the stream fails too.
     fn check(&self, state: &mut State) -> Result<(), EtcdError> {
         let (auth, caller) = (Authorizer::of(&self.context), &mut state.caller);
-        let withdrawals = auth.withdrawals();
+        let withdrawals = auth.withdrawals(caller);
         let is_signed_out = (caller.proven_user.as_ref()).is_some_and(|it| it.is_signed_out());
         if withdrawals == state.withdrawals && !is_signed_out {
             return Ok(());
