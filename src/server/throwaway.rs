@@ -1,22 +1,28 @@
 //! The temporary directory of `--dev`. Its server locks it, so a later server can remove that of a killed one.
+//!
+//! A directory is deleted as a whole or not at all. It stays if anything shows that somebody else has used it.
 
 use rusd_settings::Config;
+use std::error::Error;
 use std::fs::{self, File};
-use std::io::{self, IsTerminal};
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use tempfile::TempDir;
 
 const PREFIX: &str = "rusd-dev-";
+const DATA: &str = "data";
 
 /// Dropping it deletes the data.
 #[derive(Debug)]
 pub struct Throwaway {
-    _directory: TempDir,
+    /// It has no symbolic links.
+    directory: PathBuf,
     _lock: File,
 }
 
-/// The file that marks a locked directory as a throwaway. Its name fits no copy of the directory.
+/// The file that marks a locked directory as a throwaway. Its name fits no copy of the directory. It contains the
+/// directory's path, which fits no renamed directory.
 fn mark(directory: &Path) -> io::Result<PathBuf> {
     let inode = directory.symlink_metadata()?.ino();
     Ok(directory.join(format!("throwaway-{inode}")))
@@ -38,32 +44,39 @@ impl Throwaway {
             }
             return Ok(None);
         }
-        let directory = tempfile::Builder::new().prefix(PREFIX).tempdir()?;
-        let lock = File::open(directory.path())?;
+        rusd_process::stop_at_hangup()?;
+        let parent = std::env::temp_dir().canonicalize()?;
+        let created = tempfile::Builder::new().prefix(PREFIX).tempdir_in(parent)?;
+        let lock = File::open(created.path())?;
         lock.lock()?;
-        File::create_new(mark(directory.path())?)?;
-        config.move_to(directory.path().join("data"));
+        File::create_new(mark(created.path())?)?
+            .write_all(created.path().as_os_str().as_bytes())?;
+        let directory = created.keep();
+        config.move_to(directory.join(DATA));
         // A client then notices that another server has taken the address.
-        config.cluster.token += &directory.path().to_string_lossy();
+        config.cluster.token += &directory.to_string_lossy();
         Ok(Some(Self {
-            _directory: directory,
+            directory,
             _lock: lock,
         }))
     }
 }
 
-/// Ends this server with its terminal, and deletes the directories of servers that were killed.
-pub(super) fn tidy() {
-    if io::stderr().is_terminal() {
-        tokio::spawn(rusd_process::stop_at_hangup());
+impl Drop for Throwaway {
+    fn drop(&mut self) {
+        if let Err(reason) = remove(&self.directory) {
+            let path = self.directory.display();
+            tracing::warn!(%path, %reason, "the temporary directory was not deleted");
+        }
     }
+}
+
+/// Deletes the directories of servers that were killed.
+pub(super) fn tidy() {
     tokio::task::spawn_blocking(|| {
-        let entries = fs::read_dir(std::env::temp_dir()).into_iter().flatten();
-        for path in entries
-            .flatten()
-            .map(|it| it.path())
-            .filter(|it| has_prefix(it))
-        {
+        let entries = std::env::temp_dir().canonicalize().and_then(fs::read_dir);
+        let paths = entries.into_iter().flatten().flatten().map(|it| it.path());
+        for path in paths.filter(|it| has_prefix(it)) {
             if remove_if_abandoned(&path).is_ok() {
                 tracing::info!(path = %path.display(), "deleted the directory of a killed server");
             }
@@ -71,9 +84,124 @@ pub(super) fn tidy() {
     });
 }
 
-fn remove_if_abandoned(directory: &Path) -> io::Result<()> {
+fn remove_if_abandoned(directory: &Path) -> Result<(), Box<dyn Error>> {
+    // A server locks its directory before it marks it. Without this test, that lock could find ours.
     fs::metadata(mark(directory)?)?;
     let lock = File::open(directory)?;
     lock.try_lock()?;
-    fs::remove_dir_all(directory)
+    remove(directory)
+}
+
+/// Deletes a directory whose lock this process holds. The error says why it stays.
+fn remove(directory: &Path) -> Result<(), Box<dyn Error>> {
+    let mark = mark(directory).ok().filter(|it| is_marked(it, directory));
+    let mark = mark.ok_or("it was renamed, or another server has opened it")?;
+    if has_mount(directory)? {
+        return Err("it is or contains a mount point".into());
+    }
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let foreign = match entry.path() {
+            path if path == mark => None,
+            path if entry.file_name() == DATA && entry.file_type()?.is_dir() => {
+                rusd_disk::foreign_entry(&path)?
+            }
+            path => Some(path),
+        };
+        if let Some(path) = foreign {
+            return Err(format!("this server has not made {}", path.display()).into());
+        }
+    }
+    Ok(fs::remove_dir_all(directory)?)
+}
+
+fn is_marked(mark: &Path, directory: &Path) -> bool {
+    let (expected, mut found) = (directory.as_os_str().as_bytes(), Vec::new());
+    let read = |file: File| file.take(expected.len() as u64 + 1).read_to_end(&mut found);
+    // Opening a pipe would block.
+    mark.is_file() && File::open(mark).and_then(read).is_ok() && found == expected
+}
+
+/// Whether Linux lists a mount at or below a directory. A bind mount may have the device of its parent.
+fn has_mount(directory: &Path) -> io::Result<bool> {
+    match fs::read("/proc/self/mountinfo") {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        table => Ok(lists_mount(&table?, directory)),
+    }
+}
+
+fn lists_mount(table: &[u8], directory: &Path) -> bool {
+    let escape = |byte: &u8| match byte {
+        b' ' | b'\t' | b'\n' | b'\\' => format!("\\{byte:03o}").into_bytes(),
+        _ => vec![*byte],
+    };
+    let escaped = Vec::from_iter(directory.as_os_str().as_bytes().iter().flat_map(escape));
+    (table.split(|it| *it == b'\n'))
+        .filter_map(|line| line.split(|it| *it == b' ').nth(4))
+        .filter_map(|point| point.strip_prefix(&escaped[..]))
+        .any(|rest| rest.first().is_none_or(|it| *it == b'/'))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    const ENGINE: &str = "data/member/snap/db/engine-000001-store";
+
+    /// The directory of a killed server.
+    fn abandoned(parent: &Path) -> PathBuf {
+        let directory = parent.join("rusd-dev-a");
+        fs::create_dir_all(directory.join(ENGINE)).unwrap();
+        fs::write(directory.join(ENGINE).join("data.store"), "").unwrap();
+        fs::write(mark(&directory).unwrap(), directory.as_os_str().as_bytes()).unwrap();
+        directory
+    }
+
+    #[test]
+    fn a_foreign_file_or_a_link_at_any_depth_keeps_the_whole_directory() {
+        let parent = tempfile::tempdir().unwrap();
+        let directory = abandoned(parent.path());
+        for place in Path::new(ENGINE).ancestors() {
+            let file = directory.join(place).join("saved.db");
+            fs::write(&file, "").unwrap();
+            let reason = remove(&directory).unwrap_err().to_string();
+            assert!(reason.ends_with("saved.db"), "{reason}");
+            fs::remove_file(file).unwrap();
+        }
+        let link = directory.join("data/member/wal");
+        std::os::unix::fs::symlink(parent.path(), &link).unwrap();
+        remove(&directory).unwrap_err();
+        fs::remove_file(link).unwrap();
+        assert!(directory.join(ENGINE).join("data.store").exists());
+        remove(&directory).unwrap();
+        assert!(!directory.exists());
+    }
+
+    #[test]
+    fn a_renamed_directory_stays() {
+        let parent = tempfile::tempdir().unwrap();
+        let renamed = parent.path().join("rusd-dev-a.keep");
+        fs::rename(abandoned(parent.path()), &renamed).unwrap();
+        remove_if_abandoned(&renamed).unwrap_err();
+        assert!(renamed.join(ENGINE).exists());
+    }
+
+    #[test]
+    fn only_a_mount_at_or_below_the_directory_counts() {
+        for (point, counts) in [
+            (r"/t\040p/dev", true),
+            (r"/t\040p/dev/data/member/wal", true),
+            (r"/t\040p/dev2", false),
+            (r"/t\040p", false),
+        ] {
+            let table =
+                format!("1 0 8:1 / / rw - ext4 sda1 rw\n2 1 8:1 /home {point} rw - ext4 sda1 rw\n");
+            assert_eq!(
+                lists_mount(table.as_bytes(), "/t p/dev".as_ref()),
+                counts,
+                "{point}"
+            );
+        }
+    }
 }

@@ -12,6 +12,8 @@ const STOP_SIGNALS: [libc::c_int; 2] = [libc::SIGTERM, libc::SIGINT];
 static WAS_ASKED_TO_STOP: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
 /// While this is set, the signal handler exits with 0.
 static IS_RESTARTING: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
+/// Whether the process has inherited an ignored SIGHUP, as under `nohup`.
+static WAS_HANGUP_IGNORED: AtomicBool = AtomicBool::new(false);
 /// The thread of [`confine_stop_signals`]. A message makes it unblock them. It ends when the sender is dropped.
 static RECEIVER: Mutex<Option<(mpsc::SyncSender<()>, JoinHandle<()>)>> = Mutex::new(None);
 
@@ -60,8 +62,9 @@ impl StopSignal {
 pub fn ignore_stray_signals() {
     for number in stray_signals() {
         // SAFETY: ignoring a signal touches no memory of ours. A number that the system does not have is refused.
-        unsafe {
-            libc::signal(number, libc::SIG_IGN);
+        let inherited = unsafe { libc::signal(number, libc::SIG_IGN) };
+        if number == libc::SIGHUP {
+            WAS_HANGUP_IGNORED.store(inherited == libc::SIG_IGN, Ordering::SeqCst);
         }
     }
 }
@@ -104,12 +107,18 @@ pub fn confine_stop_signals() -> std::io::Result<()> {
     Ok(())
 }
 
-/// Turns the next SIGHUP into SIGTERM.
-pub async fn stop_at_hangup() -> std::io::Result<()> {
-    signal(SignalKind::hangup())?.recv().await;
-    // SAFETY: sending a signal to this process touches no memory of ours.
-    unsafe { libc::kill(libc::getpid(), libc::SIGTERM) };
-    Ok(())
+/// Turns SIGHUP into SIGTERM, unless it was ignored before [`ignore_stray_signals`].
+pub fn stop_at_hangup() -> std::io::Result<()> {
+    if WAS_HANGUP_IGNORED.load(Ordering::SeqCst) {
+        return Ok(());
+    }
+    // SAFETY: the handler calls only `getpid` and `kill`, which are async-signal-safe and touch no memory of ours.
+    let registered = unsafe {
+        signal_hook::low_level::register(libc::SIGHUP, || {
+            libc::kill(libc::getpid(), libc::SIGTERM);
+        })
+    };
+    registered.map(drop)
 }
 
 /// Resolves with the signal that asks the process to stop. Must be called inside a tokio runtime; signals are

@@ -112,6 +112,33 @@ func TestDevKeepsItsCertificatesWithItsDataAndSparesDataThatIsWanted(t *testing.
 	}
 }
 
+func TestDevStopsAtAHangupUnlessThatWasIgnored(t *testing.T) {
+	tmp := t.TempDir()
+	ignoring := devCommand(t, tmp, "env", "--ignore-signal=HUP", h.SubjectBin(), "--dev", "--log-outputs="+tmp+"/log")
+	url := firstLine(t, ignoring)
+	h.Check(t, ignoring.Process.Signal(syscall.SIGHUP))
+	await(t, "reloaded the configuration", func() string { return read(tmp + "/log") })
+	mustBeNew(t, url)
+	// A foreign file keeps the directory at a normal stop too.
+	directory := devDirectories(tmp)[0]
+	h.Check(t, os.WriteFile(directory+"/data/saved.db", nil, 0o600))
+	h.Check(t, ignoring.Process.Signal(syscall.SIGTERM))
+	_ = ignoring.Wait()
+	contains(t, read(tmp+"/log"), "has not made "+directory+"/data/saved.db")
+	h.Need(os.Stat(directory + "/data/member/FORMAT"))(t)
+
+	for _, engine := range []string{"store", "redb", "sled"} {
+		server := devCommand(t, tmp, "env", "--default-signal=HUP", h.SubjectBin(), "--dev", "--storage-engine="+engine,
+			"--auto-tls", "--peer-auto-tls")
+		mustBeNew(t, firstLine(t, server))
+		h.Check(t, server.Process.Signal(syscall.SIGHUP))
+		_ = server.Wait()
+		if left := devDirectories(tmp); len(left) != 1 || left[0] != directory {
+			t.Errorf("%s has left %v", engine, left)
+		}
+	}
+}
+
 func TestOnlyATerminalWithASizeGetsAReadableStart(t *testing.T) {
 	for command, isReadable := range map[string]bool{
 		"stty rows 24 cols 80; exec rusd --dev":                   true,
