@@ -67,6 +67,15 @@ fn host<B>(request: &Request<B>) -> &str {
         .unwrap_or_default()
 }
 
+/// Whether a proxy has terminated TLS for a browser.
+fn had_tls<B>(request: &Request<B>) -> bool {
+    let is = |name, word: &str| text(request, name).is_some_and(|it| it.eq_ignore_ascii_case(word));
+    // A page can set X-Forwarded-Proto, except on a WebSocket. It can set neither Upgrade nor Sec-Fetch-Site, which
+    // browsers omit for a name without TLS. Chromium omits it for every WebSocket too.
+    let is_from_proxy = text(request, "sec-fetch-site").is_some() || is("upgrade", "websocket");
+    is_from_proxy && (is("x-forwarded-proto", "https") || is("x-forwarded-proto", "wss"))
+}
+
 /// Checks the host of a request. IP addresses and `localhost` cannot be rebound, so they are always accepted, and so
 /// is a name for which a proxy has terminated TLS. `is_own_name` decides about other host names.
 pub fn check_host<B>(
@@ -75,11 +84,10 @@ pub fn check_host<B>(
 ) -> Result<(), Refusal> {
     let name = without_port(host(request));
     let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-    // A page can set X-Forwarded-Proto. It cannot set Sec-Fetch-Site, which browsers omit for a name without TLS.
-    let had_tls = text(request, "sec-fetch-site").is_some()
-        && text(request, "x-forwarded-proto") == Some("https");
-    let is_accepted =
-        is_address || had_tls || name.eq_ignore_ascii_case("localhost") || is_own_name(name);
+    let is_accepted = is_address
+        || had_tls(request)
+        || name.eq_ignore_ascii_case("localhost")
+        || is_own_name(name);
     is_accepted.then_some(()).ok_or(Refusal::Host)
 }
 

@@ -243,6 +243,10 @@ mod tests {
             ("host=own origin=http://own", 200),
             ("host=own origin=http://other", 403),
             ("host=service origin=http://service", 421),
+            ("host=app origin=https://app x-forwarded-proto=https", 200),
+            ("host=app origin=https://app x-forwarded-proto=wss", 200),
+            ("host=app origin=http://app x-forwarded-proto=http", 421),
+            ("host=app origin=https://other x-forwarded-proto=https", 403),
         ] {
             for (agent, expected) in [
                 ("", 200),
