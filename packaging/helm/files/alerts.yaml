@@ -154,6 +154,7 @@ groups:
           description: '`rusdctl doctor` names the cause on {{ $labels.instance }}.'
           runbook_url: docs/reference/backup.md#alerts
       - alert: rusdTLSReloadFailing
+        # The Prometheus Operator gives each target a label endpoint. The metric's own then becomes exported_endpoint.
         # A certificate and its key may not match for a moment while they are replaced.
         expr: rusd_tls_reload_failing > 0
         for: 5m
@@ -161,7 +162,7 @@ groups:
           severity: critical
         annotations:
           summary: A member cannot load a TLS file. It uses the previous version, and would not start again.
-          description: '{{ $labels.instance }} cannot load its {{ $labels.endpoint }} {{ $labels.file }} file. Its log has the error.'
+          description: '{{ $labels.instance }} cannot load its {{ or $labels.exported_endpoint $labels.endpoint }} {{ $labels.file }} file. Its log has the error.'
           runbook_url: docs/tls.md#rotating-and-revoking-certificates
       - alert: rusdCertificateExpiring
         # cert-manager renews a certificate of 90 days when 30 are left.
@@ -171,7 +172,7 @@ groups:
           severity: warning
         annotations:
           summary: A certificate or CA expires within 21 days, or has expired.
-          description: 'Renew the {{ $labels.endpoint }} {{ $labels.file }} file of {{ $labels.instance }}. `rusdctl doctor` has the date.'
+          description: 'Renew the {{ or $labels.exported_endpoint $labels.endpoint }} {{ $labels.file }} file of {{ $labels.instance }}. `rusdctl doctor` has the date.'
           runbook_url: docs/reference/doctor.md#certificate-metrics
       - alert: rusdCertificateExpiryImminent
         # A CA that expired over a day ago is probably a leftover in its bundle. Only the warning stays for it.
@@ -183,7 +184,7 @@ groups:
           severity: critical
         annotations:
           summary: A certificate or CA expires within 3 days, or has expired.
-          description: 'Renew the {{ $labels.endpoint }} {{ $labels.file }} file of {{ $labels.instance }}. `rusdctl doctor` has the date.'
+          description: 'Renew the {{ or $labels.exported_endpoint $labels.endpoint }} {{ $labels.file }} file of {{ $labels.instance }}. `rusdctl doctor` has the date.'
           runbook_url: docs/reference/doctor.md#certificate-metrics
       - alert: rusdNoSpaceAlarm
         expr: max by (job) (etcd_debugging_server_alarms{alarm_type="NOSPACE"}) > 0

@@ -177,6 +177,25 @@ tests:
       - expr: count by (job, alertname) (count_over_time(ALERTS{alertstate="firing"}[28h]))
         eval_time: 28h
         exp_samples: []
+  - name: the Prometheus Operator has renamed the label endpoint
+    interval: 1m
+    input_series:
+      - {series: 'rusd_tls_expiry_timestamp_seconds{instance="a",endpoint="peer",file="ca"}', values: 1728000+0x20}
+      - {series: 'rusd_tls_expiry_timestamp_seconds{instance="b",endpoint="metrics",exported_endpoint="client",file="ca"}', values: 1728000+0x20}
+    alert_rule_test:
+      - alertname: rusdCertificateExpiring
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, endpoint: peer, file: ca}
+            exp_annotations:
+              summary: A certificate or CA expires within 21 days, or has expired.
+              description: Renew the peer ca file of a. `rusdctl doctor` has the date.
+              runbook_url: docs/reference/doctor.md#certificate-metrics
+          - exp_labels: {severity: warning, instance: b, endpoint: metrics, exported_endpoint: client, file: ca}
+            exp_annotations:
+              summary: A certificate or CA expires within 21 days, or has expired.
+              description: Renew the client ca file of b. `rusdctl doctor` has the date.
+              runbook_url: docs/reference/doctor.md#certificate-metrics
   - name: a CA that expired long ago pages nobody
     interval: 5m
     input_series:
