@@ -107,7 +107,11 @@ eventually journalctl --identifier=rusd --priority=info..info --grep='reloaded t
 kill $!
 
 echo "the package: it has the hook that guards adopted data"
-[[ -x /usr/share/rusd/purge-guard && -f /etc/dpkg/dpkg.cfg.d/rusd ]]
+[[ -x /etc/dpkg/rusd-purge-guard && -f /etc/dpkg/dpkg.cfg.d/rusd ]]
+
+echo "the package: removing it leaves that hook"
+dpkg --no-triggers --remove rusd
+[[ -x /etc/dpkg/rusd-purge-guard ]]
 
 echo "the package: purging it leaves the data"
 dpkg --no-triggers --purge rusd

@@ -31,7 +31,7 @@ func succeeds(t *testing.T, script string) {
 // emptyDpkg gives the test's namespace a dpkg without packages, and two to install. Like Debian's, the purge of
 // etcd-server deletes its directory.
 func emptyDpkg(t *testing.T) {
-	for _, dir := range []string{"/var/lib", "/etc/dpkg", "/usr/share"} {
+	for _, dir := range []string{"/var/lib", "/etc/dpkg"} {
 		namespace.Mount(t, dir, 8<<30)
 	}
 	succeeds(t, `umask 022
@@ -46,7 +46,7 @@ dpkg-deb --build etcd-server && dpkg-deb --build other`)
 }
 
 const installGuard = `install -D "$PACKAGING/dpkg.cfg" /etc/dpkg/dpkg.cfg.d/rusd
-install -D "$PACKAGING/purge-guard" /usr/share/rusd/purge-guard`
+install -D "$PACKAGING/purge-guard" /etc/dpkg/rusd-purge-guard`
 
 func TestAnUnopposedPurgeStopsNewDataAndIsReportedForOldData(t *testing.T) {
 	namespace.Run(t, 0, func(t *testing.T) {
@@ -104,6 +104,8 @@ func TestThePackageStopsOnlyAPurgeThatWouldDeleteData(t *testing.T) {
 				"dpkg -r etcd-server; dpkg -P etcd-server":      false,
 				selected + "dpkg --remove etcd-server":          false,
 				selected + "dpkg --purge --pending":             false,
+				selected + "dpkg --remove rusd":                 false,
+				"dpkg --purge rusd":                             true,
 				selected + "dpkg -ra":                           false,
 				selected + "dpkg --purge other":                 true,
 				"dpkg --remove etcd-server; dpkg -P --pending":  true,

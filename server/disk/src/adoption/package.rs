@@ -6,7 +6,7 @@ const STATE_DIR: &str = "/var/lib/etcd";
 /// The script that deletes it. It outlives `apt remove`.
 const POSTRM: &str = "/var/lib/dpkg/info/etcd-server.postrm";
 /// The files of rusd's package that make such a purge fail.
-const GUARD: [&str; 2] = ["/etc/dpkg/dpkg.cfg.d/rusd", "/usr/share/rusd/purge-guard"];
+const GUARD: [&str; 2] = ["/etc/dpkg/dpkg.cfg.d/rusd", "/etc/dpkg/rusd-purge-guard"];
 
 /// What an unopposed purge would delete of this member, and the remedy.
 pub fn purge_risk(data_dir: &Path, wal_dir: Option<&Path>) -> Option<(String, String)> {
