@@ -2,14 +2,17 @@
 
 use super::ServeError;
 use crate::node::{InitialRoot, NodeError, doubts_callers, signing_keys};
+use rusd_disk::adoption::{check_new_place, tool_traces};
 use rusd_net::tls::Endpoints;
 use rusd_settings::{Allowed, AuthToken, Collector, Config, Traces};
 
 /// Parses the certificates, the keys and root's first password.
-/// It creates no file, and opens no port or data directory.
+/// It creates no file, opens no port, and reads no data.
 ///
 /// It fails for a file that would fail a start, and returns a warning for any other invalid file or risky setting.
 pub fn check_files(config: &Config) -> Result<Vec<String>, ServeError> {
+    let data_dir = &config.member.data_dir;
+    check_new_place(data_dir, config.member.wal_dir.as_deref())?;
     let unused = Endpoints::check(&config.tls, &config.listen)?;
     if let AuthToken::Jwt(options) = &config.auth.token {
         signing_keys(options.clone()).map_err(NodeError::Credentials)?;
@@ -21,6 +24,7 @@ pub fn check_files(config: &Config) -> Result<Vec<String>, ServeError> {
     warnings.dedup();
     let root = InitialRoot::load(config).map_err(NodeError::Credentials)?;
     warnings.extend(root.and_then(|it| it.warning()));
+    warnings.extend(tool_traces(data_dir));
     warnings.extend(cautions(config).map(str::to_owned));
     Ok(warnings)
 }

@@ -15,7 +15,7 @@ pub(crate) fn directories(cluster: &Observed<'_>, found: &mut Findings) {
             found.add(
                 Level::Warning,
                 format!("On {name}, {trace}."),
-                tools::REMEDY,
+                tools::remedy(&trace),
             );
         }
         let problems = details

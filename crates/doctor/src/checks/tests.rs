@@ -317,6 +317,7 @@ const CASES: &[Case] = &[
     (|c| probe(c, 2).status.db_size_quota = -1, Warning, "settings", "none on m2", "yyy"),
     (|c| probe(c, 2).command_line = Ok(vec!["-max-txn-ops".into(), "9".into()]), Warning, "settings", "9 on m2", "yyy"),
     (|c| probe(c, 2).command_line = Ok(vec!["--data-dir=/k0s/etcd".into()]), Warning, "files", "On m2", "yyy"),
+    (|c| probe(c, 2).command_line = Ok(vec!["--config-file=/rke2/server/db/etcd/config".into()]), Warning, "files", "suggests RKE2", "yyy"),
     (|c| probe(c, 2).status.version = "3.6.5".into(), Warning, "versions", "as 3.6.5 on m2", "yyy"),
     (|c| probe(c, 2).metrics = Err("404".into()), Unchecked, "disk", "m2: 404", "yyy"),
     (|c| probe(c, 2).metrics = Err("404".into()), Unchecked, "network", "m2", "yyy"),

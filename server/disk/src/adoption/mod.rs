@@ -18,6 +18,7 @@ mod switch;
 #[cfg(test)]
 mod tests;
 
+pub use deleters::check_new_place;
 pub(super) use deleters::refuse_deleters;
 pub use package::purge_risk;
 pub(super) use switch::{is_committed, resume};
@@ -137,7 +138,7 @@ impl EtcdDir {
         let places = places(&self.layout);
         info!(path = %self.path().display(), wal_dir = %places.wal.display(), "adopting etcd's data directory");
         for trace in tool_traces(self.path()) {
-            warn!(remedy = tools::REMEDY, "{trace}");
+            warn!(remedy = tools::remedy(&trace), "{trace}");
         }
         let read = self.read(&places, &settings);
         let (adoptee, wal_checksum) = read.map_err(|reason| not_adopted(&self.layout, reason))?;
