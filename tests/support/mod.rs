@@ -180,7 +180,7 @@ impl Server {
                 "--advertise-client-urls",
                 &client_url,
             ])
-            .args(args)
+            .args(last_values(args))
             .envs(env.iter().cloned())
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
@@ -389,4 +389,18 @@ pub fn data_file(engine_dir: &Path) -> PathBuf {
         .max_by_key(|entry| entry.metadata().unwrap().len())
         .unwrap()
         .path()
+}
+
+/// Drops each flag that a later one replaces, because rusd refuses two values for a flag of its own.
+fn last_values(args: &[String]) -> impl Iterator<Item = &String> {
+    let mut is_replaced = false;
+    args.iter().enumerate().filter_map(move |(at, word)| {
+        // Any other word is the value of the flag before it.
+        if word.starts_with("--") {
+            let name = word.split('=').next();
+            is_replaced = !matches!(name, Some("--feature-gates" | "--backup-identity"))
+                && args[at + 1..].iter().any(|it| it.split('=').next() == name);
+        }
+        (!is_replaced).then_some(word)
+    })
 }

@@ -82,6 +82,12 @@ impl FromStr for Location {
     fn from_str(text: &str) -> Result<Self> {
         let invalid =
             |reason: &dyn fmt::Display| ArchiveError::settings(format!("{reason}: {FORMS}"));
+        if has_second_place(text) {
+            return Err(ArchiveError::settings(
+                "the URL is a list, but there is only one archive: give one URL. If the comma, semicolon or space \
+                 belongs to the path, write it as %2C, %3B or %20",
+            ));
+        }
         let url = Url::parse(text)
             .map_err(|error| invalid(&format!("the URL is not valid ({error})")))?;
         let cloud = Cloud::of(url.scheme());
@@ -112,6 +118,16 @@ impl FromStr for Location {
         let text = url.to_string();
         Ok(Self { text, place })
     }
+}
+
+/// Whether another URL or an absolute path follows a separator. The parser would take it for a part of the first path.
+fn has_second_place(text: &str) -> bool {
+    let is_separator = |it: char| matches!(it, ',' | ';') || it.is_whitespace();
+    let is_place = |part: &str| {
+        let scheme = part.split_once(":/").map(|it| it.0);
+        part.starts_with('/') || scheme.is_some_and(is_word)
+    };
+    text.trim().split(is_separator).skip(1).any(is_place)
 }
 
 impl Cloud {
@@ -215,6 +231,11 @@ fn bucket(url: &Url, cloud: Cloud) -> Result<Bucket> {
                     cloud.parameters()
                 )));
             }
+        }
+        if url.query_pairs().any(|it| it.0 == key && it.1 != value) {
+            return Err(ArchiveError::settings(format!(
+                "the URL has two values for the parameter {key}: remove one"
+            )));
         }
     }
     Ok(bucket)

@@ -86,6 +86,12 @@ fn a_wrong_url_or_key_is_refused_without_repeating_it() {
         "s3://b/p?key=SECRET",
         "s3://b/p?path-style=SECRET",
         "s3://b/p?endpoint=http://id:SECRET@host",
+        "s3://b/p?region=SECRET&region=b",
+        "s3://b/SECRET,s3://c/p",
+        "file:///SECRET, gs://b/p",
+        "file:///SECRET;file:/b",
+        "file:///SECRET\nfile:///b",
+        "file:///SECRET,/b",
     ] {
         let error = text.parse::<Location>().unwrap_err();
         let text = error.text.replace("AWS_SECRET_ACCESS_KEY", "");
@@ -93,6 +99,14 @@ fn a_wrong_url_or_key_is_refused_without_repeating_it() {
     }
     let error = Recipients::parse(&["AGE-SECRET-KEY-1".to_owned()]).unwrap_err();
     assert!(!error.text.contains("SECRET"), "{error}");
+}
+
+#[test]
+fn a_path_may_contain_a_separator() {
+    for (url, path) in [("file:///a,b c/d", "/a,b c/d"), ("file:///a%2C/b", "/a,/b")] {
+        let location: Location = url.parse().unwrap();
+        assert_eq!(location.directory(), Some(path.as_ref()));
+    }
 }
 
 #[test]

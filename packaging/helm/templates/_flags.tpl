@@ -2,12 +2,18 @@
 {{- define "rusd.flags" -}}
 {{- $domain := include "rusd.domain" . }}
 {{- $peer := include "rusd.peerScheme" . }}
+{{- /* rusd refuses two values for a flag of its own, so extraArgs replaces the chart's defaults. */}}
+{{- $extra := join " " .Values.extraArgs }}
 {{- $client := include "rusd.clientScheme" . -}}
 - --name=$(POD_NAME)
 - --data-dir={{ print "/var/lib/etcd/" .Values.persistence.directory | clean }}
+{{- if not (contains "-memory-limit" $extra) }}
 - --memory-limit=$(MEMORY_LIMIT)
+{{- end }}
 - --auto-membership
+{{- if not (contains "-auto-membership-discovery" $extra) }}
 - --auto-membership-discovery={{ $peer }}://{{ $domain }}:2380
+{{- end }}
 - --initial-cluster-token={{ $domain }}
 - --listen-peer-urls={{ $peer }}://0.0.0.0:2380
 - --initial-advertise-peer-urls={{ $peer }}://$(POD_NAME).{{ $domain }}:2380
@@ -39,8 +45,12 @@
 {{- with .Values.backup }}
 {{- if .url }}
 - {{ print "--backup-url=" .url | quote }}
+{{- if not (contains "-backup-interval" $extra) }}
 - --backup-interval={{ .interval }}
+{{- end }}
+{{- if not (contains "-backup-retention" $extra) }}
 - --backup-retention={{ .retention }}
+{{- end }}
 {{- with .recipients }}
 - {{ print "--backup-recipient=" (join "," .) | quote }}
 {{- end }}

@@ -29,6 +29,11 @@
 {{- if and (hasPrefix "file:" .Values.backup.url) (not (or .Values.backup.existingClaim .Values.extraVolumeMounts)) }}
   {{- fail (printf "backup.url %s needs a volume that all members share: set backup.existingClaim" .Values.backup.url) }}
 {{- end }}
+{{- range $flag, $key := dict "backup-url" "url" "backup-recipient" "recipients" }}
+  {{- if and $.Values.backup.url (get $.Values.backup $key) (contains (print "-" $flag) (join " " $.Values.extraArgs)) }}
+    {{- fail (printf "backup.%s and --%s in extraArgs are the same setting: set only one" $key $flag) }}
+  {{- end }}
+{{- end }}
 {{- $idle := include "rusd.maintenance" . | splitList "," | compact }}
 {{- if and $idle (include "rusd.legacy" .) }}
   {{- fail "maintenance.members needs hooks with a Role: unset hooks.legacy" }}

@@ -3,7 +3,7 @@
 //! etcd's flags are Go flags: one dash or two, `--x=v` or `--x v`, a boolean is `--x` or `--x=true` and never takes the
 //! next word, the first word that is no flag ends them. clap reads another dialect, so [`parse`] first writes every
 //! flag as `--name=value`, which both dialects agree on, and clap then checks names and values against the table of
-//! [`super::flags`] and keeps the last of repeated flags.
+//! [`super::flags`] and keeps the last of etcd's repeated flags.
 
 use std::ffi::OsString;
 
@@ -111,7 +111,7 @@ pub fn parse(args: impl Iterator<Item = OsString>) -> Result<Request, ConfigErro
             }
         };
         after_secret = flags::is_secret(name).then(|| name.to_owned());
-        add(&mut normal, name, &value);
+        add(&mut normal, name, &value)?;
     }
     let matches = check(&mut command, normal)?;
     if let Some(word) = stray {
@@ -158,23 +158,39 @@ fn subcommand(words: &[String]) -> Option<Request> {
     }
 }
 
-/// Adds a flag in normal form. Of those given more than once the last counts; feature gates and identities add up.
-fn add(normal: &mut Vec<String>, name: &str, value: &str) {
+/// Adds a flag in normal form. Feature gates and identities add up. Of etcd's other flags, the last value counts.
+fn add(normal: &mut Vec<String>, name: &str, value: &str) -> Result<(), ConfigError> {
     let separator = match name {
         "feature-gates" => Some(','),
-        // A path may contain a comma. An empty value clears the flag.
+        // A path may contain a comma.
         "backup-identity" if !value.is_empty() => Some('\n'),
         _ => None,
     };
     let flag = format!("--{name}=");
-    match normal
-        .iter_mut()
-        .rfind(|it| it.starts_with(&flag))
-        .zip(separator)
-    {
-        Some((earlier, separator)) => *earlier = format!("{earlier}{separator}{value}"),
-        None => normal.push(flag + value),
+    let earlier = normal.iter_mut().rfind(|it| it.starts_with(&flag));
+    match (earlier, separator) {
+        (Some(earlier), Some(separator)) => *earlier = format!("{earlier}{separator}{value}"),
+        (earlier, _) => {
+            let earlier = earlier.and_then(|it| it.strip_prefix(&flag));
+            if earlier.is_some_and(|it| !it.is_empty() && it != value) {
+                refuse_second_value(name)?;
+            }
+            normal.push(flag + value);
+        }
     }
+    Ok(())
+}
+
+/// Fails for rusd's own flags. The error shows neither value, because a URL may contain a secret by mistake.
+fn refuse_second_value(name: &str) -> Result<(), ConfigError> {
+    let remedy = match flags::find(name).filter(|it| it.is_own()) {
+        Some(flag) if flag.kind == Kind::List => "give it once, with commas between the items",
+        None if !matches!(name, CONFIG_FLAG | DEV_FLAG) => return Ok(()),
+        _ => "it takes one, so remove the other",
+    };
+    Err(ConfigError::Rule(format!(
+        "--{name} is given twice, with different values: {remedy}"
+    )))
 }
 
 /// Whether any spelling of any flag is `name`.
@@ -266,8 +282,8 @@ pub(super) fn documented_command() -> Command {
             "Path to a TOML configuration file. Environment variables and flags override it.",
         ))
         .arg(arg(CONFIG_FILE_FLAG, Kind::Text).help(
-            "Path to an etcd configuration file (YAML or JSON, durations in nanoseconds). If set, all other flags and \
-             environment variables are ignored.",
+            "Path to an etcd configuration file (YAML or JSON, durations in nanoseconds). If set, etcd's other \
+             flags and environment variables are ignored, and rusd's own must agree with the file.",
         ));
     for &section in Section::ALL {
         command = command.next_help_heading(section.heading());
@@ -362,6 +378,20 @@ mod tests {
             flags_of(&["--name=a", "-name", "b", "--name=c"]),
             pairs(&[("name", "c")])
         );
+    }
+
+    #[test]
+    fn no_flag_of_rusd_takes_a_second_value() {
+        let own = flags::all().filter(|it| it.is_own()).map(|it| it.name);
+        for name in own.chain([CONFIG_FLAG, DEV_FLAG]) {
+            let given = |first, second| {
+                let mut normal = Vec::new();
+                add(&mut normal, name, first).and_then(|()| add(&mut normal, name, second))
+            };
+            assert_eq!(given("1", "0").is_ok(), name == "backup-identity", "{name}");
+            assert!(given("1", "").is_err(), "{name}");
+            assert_eq!((given("1", "1"), given("", "1")), (Ok(()), Ok(())));
+        }
     }
 
     #[test]

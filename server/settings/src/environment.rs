@@ -3,21 +3,21 @@
 use super::error::ConfigError;
 use super::flags::CONFIG_FLAG;
 use super::given::{Given, Target};
-use super::settings::{Place, Settings, Warning};
+use super::settings::{Place, Warning};
 use config::{Environment, Map, Source, ValueKind};
 use std::collections::{BTreeMap, HashMap};
 
 /// The variables that name a setting; the others with one of the two prefixes get a warning.
 pub(super) fn given(
     env: &HashMap<String, String>,
-    settings: &mut Settings,
+    warnings: &mut Vec<Warning>,
 ) -> Result<Vec<Given>, ConfigError> {
     let mut given = Vec::new();
     for prefix in ["ETCD", "RUSD"] {
         for (key, text) in with_prefix(env, prefix)? {
             match variable(prefix, &key, text) {
                 Ok(found) => given.extend(found),
-                Err(warning) => settings.warnings.push(warning),
+                Err(warning) => warnings.push(warning),
             }
         }
     }

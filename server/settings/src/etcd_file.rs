@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::duration::MAX_NANOS;
 use super::error::ConfigError;
-use super::flags::Status;
+use super::flags::{self, Flag, Status};
 use super::given::Target;
 use super::settings::{Place, Settings, Warning};
 use super::value::{Kind, Value, has_unit};
@@ -113,6 +113,13 @@ pub(super) fn apply(settings: &mut Settings, path: &Path, text: &str) -> Result<
         reason: reason + super::syntax::FORMATS,
     };
     let document = yaml::read(text).map_err(unreadable)?;
+    let is_own = |key: &&String| flags::find(key).is_some_and(Flag::is_own);
+    if let Some(key) = document.conflicts.iter().find(is_own) {
+        return Err(ConfigError::Rule(format!(
+            "{key} is given twice in {}, with different values: remove one",
+            path.display()
+        )));
+    }
     for oddity in document.oddities {
         warn(settings, format!("{}: {oddity}", path.display()));
     }
@@ -211,7 +218,7 @@ fn apply_nested(
             place: place(table),
             // `password:a`, without a space, makes a text of its whole table.
             value: match table.starts_with("discovery-config") {
-                true => super::flags::HIDDEN.to_owned(),
+                true => flags::HIDDEN.to_owned(),
                 false => show(&value),
             },
             reason: "it must be a table of keys".to_owned(),

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!   --config-file (etcd's YAML) given?
-//!        yes: the file over the defaults; flags and variables are ignored (F-04)
+//!        yes: the file over the defaults; etcd's flags and variables are ignored (F-04),
+//!             and rusd's own must agree with the file
 //!        no:  flags, variables           one setting may be in only one of the two (F-03)
 //!               over rusd.toml           (--config, RUSD_CONFIG)
 //!                 over the defaults
@@ -51,12 +52,13 @@ pub(super) fn settle(
             warn_of_ignored(&given, &mut settings);
             let text = read_text(&path, read)?;
             etcd_file::apply(&mut settings, &path, &text)?;
+            refuse_overridden(given, env, &settings, &path)?;
             return Ok(settings);
         }
     }
     refuse_empty_variables(&given, env)?;
     let flags: Vec<Given> = given.into_iter().filter_map(Given::by_flag).collect();
-    let variables = environment::given(env, &mut settings)?;
+    let variables = environment::given(env, &mut settings.warnings)?;
     apply(&mut settings, flags, variables)?;
     Ok(settings)
 }
@@ -108,6 +110,35 @@ fn warn_of_ignored(given: &[GivenFlag], settings: &mut Settings) {
             ignored.join(", ")
         )));
     }
+}
+
+/// Refuses a flag or a variable of rusd's own that etcd's configuration file would override.
+fn refuse_overridden(
+    given: Vec<GivenFlag>,
+    env: &HashMap<String, String>,
+    settings: &Settings,
+    path: &Path,
+) -> Result<(), ConfigError> {
+    let variables = environment::given(env, &mut Vec::new())?;
+    for given in given
+        .into_iter()
+        .filter_map(Given::by_flag)
+        .chain(variables)
+    {
+        if let Target::Setting(flag) = given.target
+            && flag.is_own()
+            && settings.value(flag.name) != Some(&given.value()?)
+        {
+            return Err(ConfigError::Rule(format!(
+                "{} would be ignored, because --config-file overrides all flags and environment variables: move it \
+                 into {} as the key {}",
+                given.place.show(flag.name),
+                path.display(),
+                flag.name
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// An empty variable counts as unset, except beside its flag: there etcd refuses it like any other.

@@ -80,7 +80,7 @@ pub(super) fn read(settings: &Settings) -> Result<Option<AutoMembership>, Config
     }))
 }
 
-fn is_local(url: &EtcdUrl) -> bool {
+pub(super) fn is_local(url: &EtcdUrl) -> bool {
     url.host().is_none_or(|host| {
         host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
     })

@@ -90,8 +90,12 @@ pub fn markdown() -> String {
          - a key in `rusd.toml` (`--config`), in the section shown in each heading;\n\
          - a key in etcd's YAML file (`--config-file`).\n\n\
          As in etcd, `--config-file` replaces all other flags and environment variables. \
-         Put rusd's own settings into that file too.\n\
+         Put rusd's own settings into that file too:\n\
+         rusd refuses to start if a flag or variable of its own differs from the file.\n\
          [`--dev`](reference/testing.md) is a flag only.\n\n\
+         If one of etcd's flags is given twice, the last value counts. rusd refuses two different values for a flag or \
+         YAML key of its own.\n\
+         Those are the settings of `[rusd]` and `usage-*`. Only `--feature-gates` and `--backup-identity` add up.\n\n\
          A listener with port 0 gets a free port, which the log names. It also replaces a port 0 in \
          `advertise-client-urls`.\n\n\
          The status column means:\n\n\

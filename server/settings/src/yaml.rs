@@ -34,6 +34,8 @@ pub(super) enum Yaml {
 pub(super) struct Document {
     pub(super) root: Yaml,
     pub(super) oddities: Vec<String>,
+    /// The keys that have two different values in one table, in lower case.
+    pub(super) conflicts: Vec<String>,
 }
 
 /// Reads the first document of a text, which must be a table or empty. An error names its line.
@@ -46,6 +48,7 @@ pub(super) fn read(text: &str) -> Result<Document, String> {
         copied_bytes: 0,
         line: 1,
         oddities: Vec::new(),
+        conflicts: Vec::new(),
     };
     let root = reader.root().map_err(|reason| {
         // The parser notices such a space only in a later line.
@@ -59,6 +62,7 @@ pub(super) fn read(text: &str) -> Result<Document, String> {
     Ok(Document {
         root,
         oddities: reader.oddities,
+        conflicts: reader.conflicts,
     })
 }
 
@@ -90,6 +94,7 @@ struct Reader<'a> {
     /// The line of the last event or syntax error.
     line: usize,
     oddities: Vec<String>,
+    conflicts: Vec<String>,
 }
 
 impl<'a> Reader<'a> {
@@ -232,6 +237,10 @@ impl<'a> Reader<'a> {
     }
 
     fn put(&mut self, keys: &mut Vec<(String, Yaml)>, key: String, value: Yaml) {
+        let differs = |it: &(String, Yaml)| it.0.eq_ignore_ascii_case(&key) && it.1 != value;
+        if keys.iter().any(differs) {
+            self.conflicts.push(key.to_ascii_lowercase());
+        }
         match keys.iter_mut().find(|(known, _)| *known == key) {
             None => keys.push((key, value)),
             Some((_, earlier)) => {

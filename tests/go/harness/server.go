@@ -123,7 +123,24 @@ func (s *Server) Args() []string {
 	if c := s.opts.TLS; c != nil {
 		args = slices.Concat(args, c.Flags(""), c.Flags("peer-"))
 	}
-	return append(args, s.opts.Flags...)
+	return lastValues(append(args, s.opts.Flags...))
+}
+
+// lastValues drops each flag that a later one replaces, because rusd refuses two values for a flag of its own.
+func lastValues(args []string) (kept []string) {
+	name := func(word string) string { return strings.SplitN(word, "=", 2)[0] }
+	isReplaced := false
+	for i, word := range args {
+		// Any other word is the value of the flag before it.
+		if strings.HasPrefix(word, "--") {
+			addsUp := name(word) == "--feature-gates" || name(word) == "--backup-identity"
+			isReplaced = !addsUp && slices.ContainsFunc(args[i+1:], func(later string) bool { return name(later) == name(word) })
+		}
+		if !isReplaced {
+			kept = append(kept, word)
+		}
+	}
+	return kept
 }
 
 // TLS is what a client of this server needs; nil for plain text.

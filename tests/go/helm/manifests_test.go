@@ -34,6 +34,7 @@ func TestManifestsAreValid(t *testing.T) {
 		"hooks.legacy=true,guardedRollout=true":                 "unset hooks.legacy",
 		"image.tag=1.3.0":                                       "image.tag is 1.3.0, but this chart needs rusd 2.0.0",
 		"image.tag=v1.0,hooks.legacy=true":                      "image.tag is v1.0, but this chart needs rusd 2.0.0",
+		"backup.url=s3://a,extraArgs={--backup-url=s3://b}":     "backup.url and --backup-url in extraArgs",
 		"backup.restoreIfEmpty=true":                            "set backup.url",
 		"backup.url=file:///backup":                             "set backup.existingClaim",
 		"clientTLS.clientCertAuth=true":                         "set clientTLS.enabled",
@@ -77,6 +78,7 @@ func TestTheFlagsAndMetricsOfTheChartExist(t *testing.T) {
 	if _, claims, _ := strings.Cut(rendered, "volumeClaimTemplates:"); strings.Contains(strings.Split(claims, "---")[0], "owner") {
 		t.Error("the claim template has a common label")
 	}
+	r.equal("the memory limits", r.run("helm template rusd packaging/helm --set extraArgs={--memory-limit=1GiB} | grep -c -e --memory-limit"), "1")
 	r.equal("the symbolic links", r.run("find packaging/helm -type l"), "")
 	const generated = "helm template rusd packaging/helm " + secure
 	r.equal("a second rendering", r.run(generated), r.run(generated))

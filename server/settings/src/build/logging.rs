@@ -36,7 +36,8 @@ fn outputs(settings: &Settings) -> Result<Vec<LogOutput>, ConfigError> {
     let names: Vec<String> = settings.get("log-outputs")?;
     let mut outputs: Vec<LogOutput> = Vec::new();
     for name in &names {
-        let output = match name.as_str() {
+        // RKE2's etcd has this prefix for an output that may drop lines. Each of rusd's outputs may.
+        let output = match name.strip_prefix("nonblock:").unwrap_or(name) {
             "default" if names.len() > 1 => {
                 return Err(settings.bad(
                     "log-outputs",
@@ -47,6 +48,10 @@ fn outputs(settings: &Settings) -> Result<Vec<LogOutput>, ConfigError> {
             "stdout" => LogOutput::Stdout,
             "systemd/journal" => LogOutput::Journal,
             "" => return Err(settings.bad("log-outputs", "one of the outputs is empty")),
+            // etcd takes a URL too.
+            url if url.starts_with("file:///") => {
+                LogOutput::File(url.replacen("file://", "", 1).into())
+            }
             path => LogOutput::File(PathBuf::from(path)),
         };
         if !outputs.contains(&output) {

@@ -28,6 +28,11 @@ fn audit(settings: &mut Settings) -> Result<Option<Audit>, ConfigError> {
             "--audit-users and --audit-prefixes record nothing without a file: name one with --audit-log",
         ));
     }
+    // `--log-outputs` takes a list, so this flag may get one too. The name of a directory may have a comma.
+    let name = path.rsplit('/').next().unwrap_or_default();
+    if name.contains(',') || path.contains(",/") {
+        return Err(settings.bad("audit-log", "give one file, and no list"));
+    }
     Ok((!path.is_empty()).then(|| Audit {
         path: path.into(),
         rotation,

@@ -2,6 +2,7 @@
 
 use super::rule;
 use crate::error::ConfigError;
+use crate::membership::is_local;
 use crate::model::{Listen, Member};
 use crate::settings::{Settings, Warning};
 use crate::tls::{AllowedNames, KeyPair, Protocol, Security, SelfSigned, Tls, TlsVersion};
@@ -36,6 +37,8 @@ struct Port<'a> {
     /// What most of its flags begin with.
     prefix: &'static str,
     urls: Vec<&'a EtcdUrl>,
+    /// A URL that other hosts can reach, if no URL of the port has TLS. Metrics URLs do not count.
+    open_url: Option<&'a EtcdUrl>,
     common_names: Vec<String>,
 }
 
@@ -53,12 +56,14 @@ pub(super) fn tls(
         name: "client",
         prefix: "",
         urls: client_urls.into_iter().flatten().collect(),
+        open_url: open_url(listen.client_urls.iter().chain(&listen.client_http_urls)),
         common_names: settings.client_common_names.clone(),
     };
     let peer = Port {
         name: "peer",
         prefix: "peer-",
         urls: listen.peer_urls.iter().collect(),
+        open_url: open_url(listen.peer_urls.iter()),
         common_names: settings.get("peer-cert-allowed-cn")?,
     };
     let protocol = protocol(settings)?;
@@ -71,6 +76,11 @@ pub(super) fn tls(
     let domain: String = settings.get("discovery-srv")?;
     peer.server_name = (!domain.is_empty() && peer.trusted_ca_file.is_none()).then_some(domain);
     Ok(Tls { client, peer })
+}
+
+fn open_url<'a>(mut urls: impl Iterator<Item = &'a EtcdUrl> + Clone) -> Option<&'a EtcdUrl> {
+    let has_tls = urls.clone().any(|url| url.scheme().is_tls());
+    urls.find(|url| !has_tls && !is_local(url))
 }
 
 impl Port<'_> {
@@ -93,10 +103,11 @@ impl Port<'_> {
         };
         let is_automatic: bool = settings.get(&flag("auto-tls"))?;
         let years = settings.get("self-signed-cert-validity")?;
-        // Peer requests are authenticated without TLS too, so the peer flags cause only warnings.
-        if *name == "client" {
-            self.refuse_void_rules(settings, &security, is_automatic)?;
+        match *name {
+            "client" => self.refuse_void_rules(settings, &security, is_automatic)?,
+            _ => self.refuse_open_peer_port(settings, &security)?,
         }
+        self.refuse_public_authorities(settings, &security, is_automatic)?;
         let warnings = self.warnings(&security, is_automatic);
         settings
             .warnings
@@ -149,23 +160,23 @@ impl Port<'_> {
         }
     }
 
-    /// Refuses rules for client certificates if a TLS listener would ask no client for a certificate.
+    /// Refuses rules for client certificates if a TLS listener, or every listener, would ask no client for a certificate.
     fn refuse_void_rules(
         &self,
         settings: &Settings,
         given: &Security,
         is_automatic: bool,
     ) -> Result<(), ConfigError> {
-        let Some(url) = self.urls.iter().find(|url| url.scheme().is_tls()) else {
-            return Ok(());
-        };
-        let (cause, remedy) = match given.key_pair {
-            None if is_automatic => (
+        let secure_url = self.urls.iter().find(|url| url.scheme().is_tls());
+        let (url, cause, remedy) = match (self.open_url, secure_url, &given.key_pair) {
+            (Some(url), ..) => (url, "without TLS", "listen on an https URL"),
+            (None, Some(&url), None) if is_automatic => (
+                url,
                 "with --auto-tls",
                 "replace --auto-tls with --cert-file, --key-file and --trusted-ca-file",
             ),
-            Some(_) if !given.is_mutual() => {
-                ("without --trusted-ca-file", "give --trusted-ca-file")
+            (None, Some(&url), Some(_)) if !given.is_mutual() => {
+                (url, "without --trusted-ca-file", "give --trusted-ca-file")
             }
             _ => return Ok(()),
         };
@@ -196,6 +207,44 @@ impl Port<'_> {
         Err(rule(format!(
             "{rules} cannot reject any client, because {cause} no client of {url} is asked for a certificate: \
              {remedy}, or remove {rules}"
+        )))
+    }
+
+    /// The other peer flags also verify the members that this one dials, which may have moved to TLS before it.
+    fn refuse_open_peer_port(
+        &self,
+        settings: &Settings,
+        given: &Security,
+    ) -> Result<(), ConfigError> {
+        let Some(url) = self.open_url.filter(|_| given.client_cert_auth) else {
+            return Ok(());
+        };
+        let flag = settings.place("peer-client-cert-auth");
+        Err(rule(format!(
+            "{flag} cannot reject any peer, because without TLS no caller of {url} is asked for a certificate: listen \
+             on an https URL, or remove {flag}"
+        )))
+    }
+
+    /// Without a CA file, a certificate of any public CA is valid.
+    fn refuse_public_authorities(
+        &self,
+        settings: &Settings,
+        given: &Security,
+        is_automatic: bool,
+    ) -> Result<(), ConfigError> {
+        let Self { name, prefix, .. } = self;
+        // Members that are discovered through SRV records may have public certificates, and no CA file.
+        let is_limited = given.allowed != AllowedNames::Any;
+        let asks_nobody = is_automatic && given.key_pair.is_none();
+        let is_exempt = *name == "peer" && (is_limited || asks_nobody);
+        if !given.client_cert_auth || given.trusted_ca_file.is_some() || is_exempt {
+            return Ok(());
+        }
+        let flag = settings.place(&format!("{prefix}client-cert-auth"));
+        Err(rule(format!(
+            "{flag} without a CA file would accept a certificate of any public CA: give --{prefix}trusted-ca-file, or \
+             remove {flag}"
         )))
     }
 

@@ -96,6 +96,11 @@ impl Flag {
         self.section != Section::Rusd
     }
 
+    /// Whether only rusd has the setting. etcd's rules that drop a given value do not apply to it.
+    pub(crate) fn is_own(&self) -> bool {
+        !self.is_etcds() || self.name.starts_with("usage-")
+    }
+
     /// Whether a running member takes over a new value.
     pub fn is_reloadable(&self) -> bool {
         super::changes::RELOADABLE.contains(&self.name)

@@ -157,7 +157,9 @@ pub(super) const TABLE: &[Flag] = sections! {
             "Path to the certificate to present to the client ports of etcd members in a mixed cluster. Empty: \
              --cert-file.";
         "client-key-file", Text, "", Works, "Path to the private key for --client-cert-file.";
-        "client-cert-auth", Bool, "false", Works, "Require a valid certificate from every client.";
+        "client-cert-auth", Bool, "false", Works,
+            "Require a valid certificate from every client. Needs --trusted-ca-file, and a URL with TLS unless all are \
+             on loopback.";
         "client-crl-file", Text, "", Works, "Path to the revocation list (CRL) for client certificates.";
         "client-cert-allowed-hostname", List, "", Works, "Host names, one of which a client certificate must include.";
         "trusted-ca-file", Text, "", Works, "Path to the CA bundle that verifies client certificates.";
@@ -203,7 +205,7 @@ pub(super) const TABLE: &[Flag] = sections! {
         "logger", Word(&["zap"]), "zap", Works, "Logger to use. Only zap is supported.";
         "log-outputs", List, "default", Works,
             "Log destinations: stderr, stdout, systemd/journal or file paths. default means stderr and cannot be \
-             combined with others.";
+             combined with others. The prefixes nonblock: and file:// are accepted.";
         "log-level", Choice(LogLevel::WORDS), LogLevel::Info.as_str(), Works, "Minimum level of messages to log.";
         "log-format", Word(LOG_FORMATS), LogFormat::Auto.as_str(), Works,
             "Log format: json, console (tab-separated, as in etcd) or text (key=value). auto is short lines on a \
