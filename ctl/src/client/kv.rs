@@ -12,6 +12,7 @@ use rusd_proto::mvccpb::KeyValue;
 use std::sync::Once;
 use std::time::Duration;
 use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
 
 /// A request fails after so many refusals, which take at least ten minutes. Other clients then use up the limit.
 const REFUSALS_MAX: u64 = 6_000;
@@ -105,24 +106,19 @@ impl Client {
         within_rate_limit(range).await
     }
 
-    /// One attempt. Its error says whether the put may have been applied.
-    pub async fn put(&self, to: &Connection, put: pb::PutRequest) -> Result<pb::PutResponse> {
-        let mut client = kv_client(to, usize::MAX);
-        self.call(client.put(self.request(put)))
-            .await
-            .map_err(write_error)
-    }
-
-    /// As [`put`](Self::put).
-    pub async fn delete(
+    /// Sends a write once. Its error says whether the write may have been applied.
+    pub async fn write<Q, T>(
         &self,
         to: &Connection,
-        delete: pb::DeleteRangeRequest,
-    ) -> Result<pb::DeleteRangeResponse> {
+        request: Q,
+        method: impl AsyncFnOnce(
+            &mut KvClient<Channel>,
+            Request<Q>,
+        ) -> std::result::Result<Response<T>, Status>,
+    ) -> Result<T> {
         let mut client = kv_client(to, usize::MAX);
-        self.call(client.delete_range(self.request(delete)))
-            .await
-            .map_err(write_error)
+        let call = self.call(method(&mut client, self.request(request)));
+        call.await.map_err(write_error)
     }
 
     /// Writes a key if it still has this modification revision. That of an absent key is 0.

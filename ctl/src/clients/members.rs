@@ -33,8 +33,6 @@ pub struct Members<'a> {
 pub fn explained(error: String) -> String {
     if error.contains("unknown service") {
         "it runs etcd, which does not list its connections".into()
-    } else if error.contains("unknown method") {
-        "it runs rusd 1.3.0 or older, which does not list its connections".into()
     } else if error.contains("permission denied") || error.contains("etcdserver: user name") {
         format!("{error}: this needs a --user with the root role")
     } else {

@@ -7,6 +7,7 @@ use crate::cluster::Cluster;
 use crate::{Result, scan, text};
 use clap::{ArgMatches, Command};
 use rusd_proto::etcdserverpb::DeleteRangeRequest;
+use rusd_proto::etcdserverpb::kv_client::KvClient;
 use std::time::Duration;
 
 /// `del a b` looks like the deletion of two keys. As in etcdctl, there is this long to notice.
@@ -41,8 +42,8 @@ pub fn run(args: &ArgMatches) -> Result<()> {
         range_end,
         prev_kv: is_on(args, "prev-kv"),
     };
-    let response =
-        Cluster::open(&settings, true)?.run(async |client, to| client.delete(to, request).await)?;
+    let response = Cluster::open(&settings, true)?
+        .run(async |client, to| client.write(to, request, KvClient::delete_range).await)?;
     let mut printer = Printer::new(&settings, args);
     printer.begin(response.header);
     printer.line(response.deleted);

@@ -9,6 +9,7 @@ use crate::{Result, scan};
 use bytes::Bytes;
 use clap::{ArgMatches, Command};
 use rusd_proto::etcdserverpb::PutRequest;
+use rusd_proto::etcdserverpb::kv_client::KvClient;
 use std::io::{IsTerminal, Read, stdin};
 
 /// Far above any sensible `--max-request-bytes`.
@@ -68,8 +69,8 @@ pub fn run(args: &ArgMatches) -> Result<()> {
         ignore_value,
         ignore_lease: is_on(args, "ignore-lease"),
     };
-    let response =
-        Cluster::open(&settings, true)?.run(async |client, to| client.put(to, request).await)?;
+    let response = Cluster::open(&settings, true)?
+        .run(async |client, to| client.write(to, request, KvClient::put).await)?;
     let mut printer = Printer::new(&settings, args);
     printer.begin(response.header);
     printer.line("OK");

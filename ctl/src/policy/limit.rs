@@ -23,15 +23,6 @@ fn ip_address(text: &str) -> Result<String> {
     Ok(address.to_canonical().to_string())
 }
 
-/// Release 1.3.0 skips the field of the address, and then misses a subject.
-fn explained(error: String) -> String {
-    match error.contains("user and prefix are both empty") {
-        true => "the endpoint runs rusd 1.3.0 or older, which has no limits by address: upgrade it"
-            .into(),
-        false => error,
-    }
-}
-
 #[rustfmt::skip]
 pub fn command() -> Command {
     let with_subject = |name| Command::new(name)
@@ -144,7 +135,7 @@ pub async fn run(settings: &Settings, args: &ArgMatches) -> Result<String> {
                 it.policy.limit_delete(request).await
             };
             let session = Session::open(settings).await?;
-            session.call(request, delete).await.map_err(explained)?;
+            session.call(request, delete).await?;
             let (kind, name) = row.subject();
             super::deleted(settings, "limit", kind, name)
         }
@@ -167,7 +158,7 @@ async fn set(settings: &Settings, args: &ArgMatches) -> Result<String> {
         it.policy.limit_set(request).await
     };
     let session = Session::open(settings).await?;
-    session.call(request, set).await.map_err(explained)?;
+    session.call(request, set).await?;
     if let Some(warning) = super::unmatched::warning(&session, &limit).await {
         eprintln!("Warning: {}", text::printable(&warning));
     }
