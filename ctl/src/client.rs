@@ -156,6 +156,7 @@ pub struct Client {
     command_timeout: Duration,
     /// One login serves all members. An etcd learner accepts tokens, but no login.
     token: Option<AsciiMetadataValue>,
+    is_token_given: bool,
     /// How often a member may reject the token before [`status`](Self::status) fails.
     token_attempts: usize,
 }
@@ -181,7 +182,8 @@ impl Client {
             tls: Tls::load(settings)?,
             dial_timeout: settings.dial_timeout,
             command_timeout: settings.command_timeout,
-            token: None,
+            token: settings.token.clone(),
+            is_token_given: settings.token.is_some(),
             token_attempts: TOKEN_ATTEMPTS,
         })
     }
@@ -342,6 +344,11 @@ impl Client {
 
     pub fn has_token(&self) -> bool {
         self.token.is_some()
+    }
+
+    /// Whether a login has shown that authentication is enabled. A token from the user shows nothing.
+    pub fn has_logged_in(&self) -> bool {
+        self.has_token() && !self.is_token_given
     }
 
     /// The cluster of a member that rejects the token. A login there reveals it.

@@ -22,14 +22,23 @@ const FINAL_ERRORS: [&str; 7] = [
     "corrupt cluster",
     "another client's value",
 ];
+/// Errors that only a new login cures.
+const STALE_TOKEN: [&str; 2] = ["invalid auth token", "revision of auth store is old"];
 /// What a member of another cluster, and an older copy of this one, are refused with.
 const OTHER_CLUSTER: &str = "it is in cluster";
 const OLDER_COPY: &str = "it is at revision";
 /// The pause between connections to a member that may be starting.
 const DIAL_PAUSE: Duration = Duration::from_millis(20);
 
-pub fn is_final(error: &str) -> bool {
-    is_too_large(error) || FINAL_ERRORS.iter().any(|it| error.contains(it))
+pub fn is_stale_token(error: &str) -> bool {
+    STALE_TOKEN.iter().any(|it| error.contains(it))
+}
+
+/// Whether another attempt would fail too, at any endpoint.
+pub fn is_final(settings: &Settings, error: &str) -> bool {
+    is_too_large(error)
+        || FINAL_ERRORS.iter().any(|it| error.contains(it))
+        || settings.token.is_some() && is_stale_token(error)
 }
 
 fn check_id(found: u64, id: u64) -> Result<()> {
@@ -49,7 +58,7 @@ async fn cluster_id(client: &Client, to: &Connection) -> Result<u64> {
 }
 
 pub struct Cluster<'a> {
-    settings: &'a Settings,
+    pub settings: &'a Settings,
     pub client: Client,
     pub connection: Connection,
     pub runtime: Runtime,
@@ -179,7 +188,7 @@ impl<'a> Cluster<'a> {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
-            if is_final(&error) {
+            if is_final(self.settings, &error) {
                 return Err(error);
             }
             let since = first_failure.get_or_insert_with(|| {
@@ -227,7 +236,9 @@ impl<'a> Cluster<'a> {
                 None if error.contains(OTHER_CLUSTER) || error.contains(OLDER_COPY) => {
                     return Err(format!("the cluster has changed: {error}"));
                 }
-                None if is_final(&error) || error.contains("authentication failed") => {
+                None if is_final(self.settings, &error)
+                    || error.contains("authentication failed") =>
+                {
                     return Err(error);
                 }
                 _ => {}

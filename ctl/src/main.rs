@@ -106,10 +106,7 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
             output = block_on(enable_auth::run(&cli::Settings::of(args)?, args))?.into()
         }
         Some(("console", args)) => match console::run(cli::Settings::of(args)?, args)? {},
-        Some(("undelete", args)) => {
-            let settings = cli::Settings::of(args)?;
-            (output, status) = undelete::run(&settings, args)?;
-        }
+        Some(("undelete", args)) => (output, status) = undelete::run(args)?,
         Some(("rollback", args)) => (output, status) = rollback::run(args)?,
         Some(("usage", args)) => output = usage::run(&cli::Settings::of(args)?, args)?,
         Some(("top", args)) => (output, status) = top::run(&cli::Settings::of(args)?, args)?,

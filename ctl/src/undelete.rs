@@ -2,7 +2,6 @@
 //!
 //! It replays the archive, compares each key with the cluster, shows the plan and asks.
 
-use crate::cli::Settings;
 use crate::cluster::Cluster;
 use crate::recovery::{self, flag};
 use crate::restore::{self, Action, Restore, Step, Visitor};
@@ -61,7 +60,8 @@ fn read(restored: &Restored, range: &KeyRange, visit: Visitor) -> Result<()> {
 }
 
 /// Returns the last part of the output, and the exit status.
-pub fn run(settings: &Settings, args: &ArgMatches) -> Result<(Vec<u8>, ExitCode)> {
+pub fn run(args: &ArgMatches) -> Result<(Vec<u8>, ExitCode)> {
+    let settings = &recovery::settings(args)?;
     let range = KeyRange::prefix(recovery::prefix(args)?);
     let cluster = &mut Cluster::connect(settings)?;
     let replayed = recovery::replay(args).map_err(|error| error.text)?;

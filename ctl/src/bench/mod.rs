@@ -24,7 +24,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Returns the output and the exit status. An error is an invalid flag or file.
 pub fn run(args: &ArgMatches) -> Result<(Vec<u8>, ExitCode)> {
-    let settings = Settings::new(args, |name| std::env::var_os(name))?;
+    let settings = Settings::of(args)?;
     let (options, client) = (Options::new(args)?, Client::new(&settings)?);
     let runtime = tokio::runtime::Runtime::new();
     let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;

@@ -86,15 +86,10 @@ impl Kubernetes {
             variable("KUBERNETES_SERVICE_PORT")?,
         );
         let settings = Settings {
-            endpoints: Vec::new(),
             cacert: Some(format!("{ACCOUNT}/ca.crt")),
-            identity: None,
-            user: None,
-            is_password_typed: false,
-            skip_verify: false,
             dial_timeout: TIMEOUT,
             command_timeout: TIMEOUT,
-            json: false,
+            ..Settings::default()
         };
         Ok(Self {
             retry_for: retry_for.max(TIMEOUT),

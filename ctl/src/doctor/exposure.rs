@@ -12,8 +12,7 @@ const READ: &str = r#"{"key":"AA==","count_only":true,"serializable":true}"#;
 
 /// None if the member did not respond.
 pub async fn probe(client: &Client, url: &Url) -> Option<Exposure> {
-    // A token exists only while auth is enabled.
-    if client.has_token() {
+    if client.has_logged_in() {
         return Some(Exposure::default());
     }
     let read = async |host: &str| {

@@ -26,7 +26,7 @@ impl Printer {
         Self {
             out: Output::new(),
             is_json: settings.json,
-            is_hex: is_on(args, "hex"),
+            is_hex: args.get_one("hex").copied().unwrap_or(settings.hex),
             omits_keys: is_on(args, "print-value-only"),
             is_in_list: false,
         }

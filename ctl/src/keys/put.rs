@@ -56,7 +56,8 @@ fn read_value() -> Result<Bytes> {
 }
 
 pub fn run(args: &ArgMatches) -> Result<()> {
-    let (settings, ignore_value) = (Settings::of(args)?, is_on(args, "ignore-value"));
+    let ignore_value = is_on(args, "ignore-value");
+    let settings = Settings::beside_input(args, !args.contains_id("VALUE") && !ignore_value)?;
     let request = PutRequest {
         key: bytes(args, "KEY").unwrap_or_default(),
         value: match (bytes(args, "VALUE"), ignore_value) {

@@ -53,6 +53,11 @@ pub fn question_args() -> [Arg; 2] {
     ]
 }
 
+/// The settings of a command with [`question_args`]. Standard input is kept for the answer.
+pub fn settings(args: &ArgMatches) -> Result<Settings> {
+    Settings::beside_input(args, !args.get_flag("yes") && !args.get_flag("dry-run"))
+}
+
 pub fn prefix(args: &ArgMatches) -> Result<Bytes> {
     let prefix: &OsString = args.get_one("PREFIX").ok_or("PREFIX is missing")?;
     Ok(prefix.clone().into_vec().into())

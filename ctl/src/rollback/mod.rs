@@ -259,7 +259,7 @@ fn apply(
 
 /// Returns the last part of the output, and the exit status.
 pub fn run(args: &ArgMatches) -> Result<(Vec<u8>, ExitCode)> {
-    let settings = &Settings::of(args)?;
+    let settings = &recovery::settings(args)?;
     let open = |name| {
         args.get_one::<PathBuf>(name)
             .map(|it| PlanFile::open(it))

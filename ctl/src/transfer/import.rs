@@ -1,7 +1,7 @@
 //! `rusdctl import`: checks the whole file, compares it with the cluster, and only then writes.
 
 use super::file::Export;
-use crate::cli::Settings;
+use crate::cli::{self, Settings};
 use crate::cluster::Cluster;
 use crate::keys::bytes;
 use crate::output::Output;
@@ -15,7 +15,7 @@ use rusd_proto::shell;
 use serde::Serialize;
 use std::collections::HashSet;
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -55,8 +55,8 @@ struct Survey {
 }
 
 impl Source {
-    fn open(args: &ArgMatches) -> Result<Self> {
-        let export = Export::open(args.get_one::<PathBuf>("FILE").ok_or("FILE is missing")?)?;
+    fn open(path: &Path, args: &ArgMatches) -> Result<Self> {
+        let export = Export::open(path)?;
         let (from, to_prefix) = (&export.prefix, bytes(args, "to-prefix"));
         if let Some(to) = to_prefix.as_ref().filter(|_| !from.is_empty())
             && to.ends_with(b"/") != from.ends_with(b"/")
@@ -200,9 +200,11 @@ fn write(cluster: &mut Cluster, restore: &Restore, steps: &mut [Step]) -> Result
 }
 
 pub fn run(args: &ArgMatches) -> Result<ExitCode> {
-    let (settings, dry_run) = (Settings::of(args)?, args.get_flag("dry-run"));
+    let path: &PathBuf = args.get_one("FILE").ok_or("FILE is missing")?;
+    let settings = Settings::beside_input(args, cli::is_standard_input(path))?;
+    let dry_run = args.get_flag("dry-run");
     let unwritten = |error| format!("{error}. No key was written");
-    let source = Source::open(args).map_err(unwritten)?;
+    let source = Source::open(path, args).map_err(unwritten)?;
     let survey = source.check().map_err(unwritten)?;
     let read = |visit: Visitor| source.read(visit);
     let mut restore = Restore::new(args, &read);

@@ -14,6 +14,9 @@ use std::time::{Duration, Instant};
 /// How often a lock is asked for.
 const LOCK_INTERVAL: Duration = Duration::from_millis(50);
 const SOURCE: &str = "A snapshot file, or the data directory of a stopped rusd or etcd member";
+/// The flags with a value that etcdutl has too. They keep its rule that the last value wins.
+const OF_ETCDUTL: &str = "bump-revision data-dir initial-advertise-peer-urls initial-cluster initial-cluster-token \
+    initial-memory-map-size name rev target-version timeout wal-dir write-out";
 
 /// What a command was given.
 #[derive(Clone, Copy)]
@@ -243,14 +246,25 @@ pub fn parse(line: impl IntoIterator<Item = OsString>) -> clap::error::Result<Ar
     command.try_get_matches_from(line)
 }
 
+/// Lets switches and etcdutl's flags be repeated. clap refuses a second value for any other flag that takes one.
+fn with_repeatable(command: Command) -> Command {
+    let allow = |arg: Arg| {
+        let id = arg.get_id().clone();
+        match arg.is_require_equals_set() || OF_ETCDUTL.split(' ').any(|it| id == it) {
+            true => arg.overrides_with(id),
+            false => arg,
+        }
+    };
+    command.mut_args(allow).mut_subcommands(with_repeatable)
+}
+
 pub fn command() -> Command {
     let revision = flag("rev", "The last revision to hash; 0 is the newest").default_value("0");
     let shell = Arg::new("SHELL").value_parser(value_parser!(clap_complete::Shell));
-    Command::new("rusdutl")
+    let root = Command::new("rusdutl")
         .about("Offline tool for snapshots and rusd data directories")
         .version(env!("CARGO_PKG_VERSION"))
         .subcommand_required(true)
-        .args_override_self(true)
         .args([
             flag("write-out", "Output format; yaml is only for `backup get`")
                 .short('w')
@@ -299,7 +313,8 @@ pub fn command() -> Command {
             Command::new("version")
                 .about("Prints the version")
                 .arg(ignored()),
-        ])
+        ]);
+    with_repeatable(root)
 }
 
 #[cfg(test)]
@@ -355,6 +370,22 @@ mod tests {
         let args = Args(&matches);
         assert_eq!((args.path("data-dir"), args.path("wal-dir")), (None, None));
         assert_eq!(args.optional("bump-revision"), Some(&16_u64));
+    }
+
+    #[test]
+    fn a_second_value_is_refused_unless_etcdutl_has_the_flag() {
+        parsed("backup restore U --name a --name b --skip-hash-check --skip-hash-check=false")
+            .unwrap();
+        parsed("backup verify U --backup-identity a --backup-identity b").unwrap();
+        for line in [
+            "backup remove U --timeline 1 --timeline 2",
+            "--to-revision 1 backup get U K --to-revision 2",
+            "backup restore U --output a --output b",
+            "migrate --data-dir D --storage-engine sled --storage-engine redb",
+        ] {
+            let kind = parsed(line).unwrap_err().kind();
+            assert_eq!(kind, ErrorKind::ArgumentConflict, "{line}");
+        }
     }
 
     #[test]

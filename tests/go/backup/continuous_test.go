@@ -138,7 +138,8 @@ func TestUndeleteWritesBackWhatItHasShown(t *testing.T) {
 	equal(t, "keys", strings.Join(got, ","), fmt.Sprintf("old %d,absent,new 0,absent,vvvvvvvvvv 0", kept))
 	undelete(0, "", []string{"--yes", "--overwrite", "--expired-leases=detach", "-wjson"}, `"written": 2,`)
 	equal(t, "keys", value("/k/gone")+","+value("/k/changed"), "old 0,old 0")
-	undelete(2, "", []string{"--to-time=-24h"}, "outside the restorable windows")
+	before = "-24h"
+	undelete(2, "", nil, "outside the restorable windows")
 
 	m.awaitFinding(t, "The newest restorable point is")
 	response := h.Need(http.Get(m.ClientURL + "/metrics"))(t)

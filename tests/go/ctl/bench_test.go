@@ -44,7 +44,13 @@ var otherKeys = []string{"/rusdctl-bench/", "/rusdctl-bench/000000", "/rusdctl-b
 func (s benchServer) start(flags ...string) (*exec.Cmd, func(status int) benchReport) {
 	common := []string{"bench", "--endpoints=" + s.Addr, "-w=json", "--dial-timeout=1m", "--command-timeout=1m",
 		"--keys=20", "--clients=4", "--duration=100ms", "--max-bytes=8000000"}
-	cmd := exec.CommandContext(s.t.Context(), harness.RusdctlBin(), slices.Concat(common, flags)...)
+	// rusdctl refuses a repeated flag, so only the last value of each is passed.
+	var args []string
+	for _, arg := range slices.Concat(common, flags) {
+		name, _, _ := strings.Cut(arg, "=")
+		args = append(slices.DeleteFunc(args, func(it string) bool { return strings.HasPrefix(it, name+"=") }), arg)
+	}
+	cmd := exec.CommandContext(s.t.Context(), harness.RusdctlBin(), args...)
 	var stdout, stderr bytes.Buffer
 	cmd.Env, cmd.Stdout, cmd.Stderr = harness.CleanEnv(), &stdout, &stderr
 	harness.Check(s.t, cmd.Start())

@@ -312,6 +312,26 @@ func TestATerminalGetsNoControlCharactersAndIsAskedForThePassword(t *testing.T) 
 	h.Check(t, lacks(j.ends(2, ""), "the passwords differ"))
 }
 
+func TestScriptsForEtcdctlLogInAlike(t *testing.T) {
+	c := startTenants(t, ofRusd())
+	c.set("/k/1=a")
+	c.EnableAuth(t)
+	token := h.Need(c.Client.Authenticate(c.Ctx, "root", "secret"))(t).Token
+	for _, line := range []string{
+		"ETCDCTL_AUTH_JWT_TOKEN=" + token + ` "$0" get /k/1`,
+		`echo secret | "$0" get /k/1 --user=root`,
+		`echo secret | "$0" put /k/1 a --prev-kv --user=root`,
+		`ETCDCTL_HEX=true ETCDCTL_ENDPOINTS=$ETCDCTL_ENDPOINTS, "$0" get /k/1 --user=root:secret`,
+	} {
+		want := strings.TrimPrefix(c.start(h.EtcdctlBin(), line).ends(0, ""), "Password: \n")
+		same(t, line, c.start(h.RusdctlBin(), line).ends(0, ""), want)
+	}
+	for _, reader := range []string{"put /k/2", "import -", "import /dev/stdin", "watch -i", "rollback /k/ --to-revision=2"} {
+		c.start(h.RusdctlBin(), `"$0" --user=root `+reader+" <<<secret").ends(2, "uses standard input for something else")
+	}
+	c.run("get /k/ --prefix --auth-jwt-token=stale.1", 2, "invalid auth token")
+}
+
 func TestCommandsAcceptUnixSockets(t *testing.T) {
 	needRusdctl(t)
 	// The path of a socket has about 100 bytes at most.

@@ -54,7 +54,10 @@ func execute(program string, args ...string) (string, error) {
 }
 
 func rusdctl(at *h.Member, line string) (string, error) {
-	flags := []string{"--endpoints=" + at.ClientURL, "--dial-timeout=1m", "--command-timeout=1m"}
+	flags := []string{"--dial-timeout=1m", "--command-timeout=1m"}
+	if !strings.Contains(line, "--endpoints") {
+		flags = append(flags, "--endpoints="+at.ClientURL)
+	}
 	return execute(h.RusdctlBin(), slices.Concat(flags, strings.Fields(line))...)
 }
 

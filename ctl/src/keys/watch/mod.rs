@@ -7,7 +7,7 @@ use super::printer::Printer;
 use super::{bytes, is_on, number, number_flag, range_args, range_of, switch};
 use crate::cli::Settings;
 use crate::client::{Event, Watch, decode_event};
-use crate::cluster::{Cluster, is_final};
+use crate::cluster::{Cluster, is_final, is_stale_token};
 use crate::{Result, text};
 use bytes::Bytes;
 use clap::{Arg, ArgMatches, Command, value_parser};
@@ -97,15 +97,11 @@ impl Follower<'_> {
     fn receive_or_resume(&mut self) -> Result<pb::WatchResponse> {
         loop {
             let error = match self.receive() {
-                // A new login mends these.
-                Ok(it) if it.cancel_reason.contains("invalid auth token") => it.cancel_reason,
-                Ok(it) if it.cancel_reason.contains("revision of auth store is old") => {
-                    it.cancel_reason
-                }
+                Ok(it) if is_stale_token(&it.cancel_reason) => it.cancel_reason,
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
-            if is_final(&error) || self.cluster.last_read.is_none() {
+            if is_final(self.cluster.settings, &error) || self.cluster.last_read.is_none() {
                 return Err(error);
             }
             let next = self.request.start_revision;
@@ -192,8 +188,9 @@ fn follow(
 }
 
 pub fn run(args: &ArgMatches) -> Result<()> {
-    let settings = Settings::of(args)?;
-    match is_on(args, "interactive") {
+    let is_interactive = is_on(args, "interactive");
+    let settings = Settings::beside_input(args, is_interactive)?;
+    match is_interactive {
         true => interactive::run(settings, args),
         false => follow(
             &settings,
