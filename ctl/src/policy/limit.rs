@@ -40,8 +40,8 @@ pub fn command() -> Command {
             amount_arg(REQUESTS, "NUMBER", amounts::count_rate).help("Maximum requests per second"),
             amount_arg(BYTES, "SIZE", amounts::size_rate)
                 .help("Maximum bytes written and read per second, such as 10MB"),
-            super::dry_run_arg(),
         ])
+        .args(super::set_args())
         .group(ArgGroup::new("bounds").args([REQUESTS, BYTES]).required(true).multiple(true));
     Command::new("limit")
         .about("Manages rate limits of users, addresses and prefixes")
@@ -147,7 +147,7 @@ async fn set(settings: &Settings, args: &ArgMatches) -> Result<String> {
     let limit = pb::Limit {
         requests_per_second: amount(args, REQUESTS),
         bytes_per_second: amount(args, BYTES),
-        dry_run: args.get_flag("dry-run"),
+        dry_run: args.get_flag("no-enforce"),
         ..subject(args)?
     };
     let row = Row::of(limit.clone(), None);
@@ -158,14 +158,13 @@ async fn set(settings: &Settings, args: &ArgMatches) -> Result<String> {
         it.policy.limit_set(request).await
     };
     let session = Session::open(settings).await?;
-    session.call(request, set).await?;
-    if let Some(warning) = super::unmatched::warning(&session, &limit).await {
-        eprintln!("Warning: {}", text::printable(&warning));
+    if !args.get_flag("dry-run") {
+        session.call(request, set).await?;
+        if let Some(warning) = super::unmatched::warning(&session, &limit).await {
+            eprintln!("Warning: {}", text::printable(&warning));
+        }
     }
-    match settings.json {
-        true => text::json(&row),
-        false => Ok(table(&[row])),
-    }
+    super::set_output(settings, args, &row, table(std::slice::from_ref(&row)))
 }
 
 async fn list(settings: &Settings) -> Result<String> {

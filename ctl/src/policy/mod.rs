@@ -8,10 +8,12 @@ mod unmatched;
 
 use crate::cli::Settings;
 use crate::client::{Client, Connection, Url};
+use crate::recovery::switch;
 use crate::{Result, text};
-use clap::{Arg, ArgAction, ArgMatches, value_parser};
+use clap::{Arg, ArgMatches, value_parser};
 use rusd_proto::etcdserverpb::ResponseHeader;
 use rusd_proto::rusdpb::LimitListRequest;
+use serde::Serialize;
 use service::Service;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -28,11 +30,35 @@ fn amount_arg(name: &'static str, value: &'static str, parse: fn(&str) -> Result
     arg.allow_hyphen_values(true).value_parser(parse)
 }
 
-fn dry_run_arg() -> Arg {
-    let arg = Arg::new("dry-run")
-        .long("dry-run")
-        .action(ArgAction::SetTrue);
-    arg.help("Set it in a mode that only counts the requests that exceed it")
+/// The switches of `set`.
+fn set_args() -> [Arg; 2] {
+    [
+        switch(
+            "no-enforce",
+            "Only count the requests that exceed it, and reject none",
+        ),
+        switch("dry-run", "Print what would be set, and change nothing"),
+    ]
+}
+
+/// The output of `set`: a row as JSON, or its table.
+fn set_output(
+    settings: &Settings,
+    args: &ArgMatches,
+    row: &impl Serialize,
+    table: String,
+) -> Result<String> {
+    if args.get_flag("dry-run") {
+        let hint = match args.get_flag("no-enforce") {
+            true => "",
+            false => " To count the requests that would be rejected, give --no-enforce instead.",
+        };
+        eprintln!("Nothing was changed, because of --dry-run.{hint}");
+    }
+    match settings.json {
+        true => text::json(row),
+        false => Ok(table),
+    }
 }
 
 /// Empty if the argument is absent.
@@ -62,8 +88,9 @@ fn bound_text(bound: Option<u64>, show: fn(u64) -> String) -> String {
     bound.map_or_else(|| "-".to_owned(), show)
 }
 
-fn mode_text(is_dry_run: bool) -> String {
-    if is_dry_run { "dry-run" } else { "enforce" }.to_owned()
+/// The API calls the mode of `--no-enforce` `dry_run`.
+fn mode_text(only_counts: bool) -> String {
+    if only_counts { "count" } else { "enforce" }.to_owned()
 }
 
 /// The output of a deletion.

@@ -26,8 +26,8 @@ pub fn command() -> Command {
             amount_arg("max-keys", "NUMBER", amounts::count).help("Maximum number of live keys"),
             amount_arg(HISTORY, "SIZE", amounts::size)
                 .help("Maximum size of the old revisions that are not compacted yet"),
-            super::dry_run_arg(),
         ])
+        .args(super::set_args())
         .group(ArgGroup::new("bounds").args(["max-bytes", "max-keys", HISTORY]).required(true).multiple(true));
     Command::new("quota")
         .about("Manages quotas on the keys and bytes of prefixes")
@@ -133,34 +133,55 @@ pub async fn run(settings: &Settings, args: &ArgMatches) -> Result<String> {
 }
 
 async fn set(settings: &Settings, args: &ArgMatches) -> Result<String> {
-    let quota = Some(pb::Quota {
+    let quota = pb::Quota {
         prefix: super::prefix(args, "PREFIX")?.into(),
         max_bytes: amount(args, "max-bytes"),
         max_keys: amount(args, "max-keys"),
-        dry_run: args.get_flag("dry-run"),
-    });
-    let max_history_bytes = amount(args, HISTORY);
-    let request = pb::HistoryQuotaSetRequest {
-        quota,
-        max_history_bytes,
+        dry_run: args.get_flag("no-enforce"),
     };
+    let (max_history_bytes, is_dry_run) = (amount(args, HISTORY), args.get_flag("dry-run"));
     let session = Session::open(settings).await?;
-    let response = session.call(request, send_set).await?;
-    // The quota is set, even if the size of its history stays unknown.
-    let histories = histories(&session).await.unwrap_or_default();
-    let row = Row {
-        max_history_bytes: bound(max_history_bytes),
-        ..Row::of(response.status.unwrap_or_default(), &histories)
+    let mut row = if is_dry_run {
+        preview(&session, quota).await?
+    } else {
+        let request = pb::HistoryQuotaSetRequest {
+            quota: Some(quota),
+            max_history_bytes,
+        };
+        let response = session.call(request, send_set).await?;
+        // The quota is set, even if the size of its history stays unknown.
+        let histories = histories(&session).await.unwrap_or_default();
+        Row::of(response.status.unwrap_or_default(), &histories)
     };
+    row.max_history_bytes = bound(max_history_bytes);
     if !row.dry_run && row.is_over() {
+        let fail = if is_dry_run { "would fail" } else { "now fail" };
         eprintln!(
-            "Warning: the prefix is already over this quota. Writes that increase its usage now fail"
+            "Warning: the prefix is already over this quota. Writes that increase its usage {fail}"
         );
     }
-    match settings.json {
-        true => text::json(&row),
-        false => Ok(table(&[row])),
-    }
+    super::set_output(settings, args, &row, table(std::slice::from_ref(&row)))
+}
+
+/// The row of a quota that is not set, with the present usage of its prefix.
+async fn preview(session: &Session, quota: pb::Quota) -> Result<Row> {
+    let request = pb::SizesRequest {
+        prefix: quota.prefix.clone(),
+        limit: 1,
+        ..pb::SizesRequest::default()
+    };
+    let sizes = crate::usage::sizes(&session.client, &session.first, request).await?;
+    let total = sizes.total.unwrap_or_default();
+    let status = pb::QuotaStatus {
+        quota: Some(quota),
+        keys: total.keys,
+        bytes: total.bytes,
+        exceeded: 0,
+    };
+    Ok(Row {
+        history_bytes: Some(total.history_bytes),
+        ..Row::of(status, &[])
+    })
 }
 
 async fn send_set(

@@ -53,7 +53,7 @@ func TestHistoryBoundRefusesAlikeOnEveryRoute(t *testing.T) {
 	g := startGoverned(t, ofRusd())
 	m := g.Members[0]
 	h.Check(t, g.putBytes("/a/k", 2000))
-	g.ctl(m, "quota set /a/ --max-history-bytes 1kB --dry-run")
+	g.ctl(m, "quota set /a/ --max-history-bytes 1kB --no-enforce")
 	h.Check(t, g.putBytes("/a/k", 2000))
 	h.Check(t, lacks(g.ctl(m, "quota set /a/ --max-history-bytes 1kB"), "alreadyover"))
 	g.exhausted(g.put(m, "/a/new"), "the limit is 1000 bytes of history")

@@ -137,9 +137,11 @@ func TestAQuotaHoldsOnEveryMember(t *testing.T) {
 	followers := slices.DeleteFunc(slices.Clone(g.Members), func(m *h.Member) bool { return m == leader })
 	kv := pb.NewKVClient(followers[0].Conn)
 	g.await(followers[0], "quota set /a/ --max-keys 2 --max-bytes 1MB", "enforce")
-	g.await(leader, "quota set /dry/ --max-bytes 1 --dry-run", "dry-run")
+	g.await(leader, "quota set /dry/ --max-bytes 1 --no-enforce", "count")
 	h.Check(t, g.put(leader, "/a/1"))
 	h.Check(t, g.put(leader, "/a/2"))
+	h.Check(t, lacks(g.ctl(leader, "quota set /a/ --max-keys 9 --dry-run -w json"), `"keys":2,"max_keys":9,"bytes":30,`))
+	h.Check(t, lacks(g.ctl(leader, "quota set /other --max-keys 1 --dry-run"), "Nothingwaschanged"))
 	for _, m := range g.Members {
 		// This write also makes the member catch up.
 		h.Check(t, g.put(m, "/other"))
@@ -190,7 +192,9 @@ func TestRateLimitsAndWhoMaySetThem(t *testing.T) {
 		return err
 	}
 	g.ctl(m, "limit set --prefix /slow/ --bytes-per-second 1")
-	g.ctl(m, "limit set --prefix /dry/ --bytes-per-second 1 --dry-run")
+	g.ctl(m, "limit set --prefix /dry/ --bytes-per-second 1 --no-enforce")
+	g.ctl(m, "limit set --prefix /slow/ --bytes-per-second 1MB --dry-run")
+	g.ctl(m, "limit set --prefix /other --bytes-per-second 1 --dry-run")
 	for _, key := range []string{"/slow/1", "/dry/1", "/dry/2", "/other"} {
 		h.Check(t, put(t.Context(), key))
 	}
@@ -204,7 +208,7 @@ func TestRateLimitsAndWhoMaySetThem(t *testing.T) {
 	_, err = kv.Txn(t.Context(), &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: get}}}})
 	g.exhausted(err, throttled)
 	h.Need(kv.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: get.Key}))(t)
-	h.Check(t, lacks(g.ctl(m, "limit list"), "prefix/dry/-1Bdry-run1prefix/slow/-1Benforce4"))
+	h.Check(t, lacks(g.ctl(m, "limit list"), "prefix/dry/-1Bcount1prefix/slow/-1Benforce4"))
 
 	h.Need(auth.RoleAdd(t.Context(), &pb.AuthRoleAddRequest{Name: "app"}))(t)
 	for _, name := range []string{"root", "app"} {

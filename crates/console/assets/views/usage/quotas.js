@@ -26,7 +26,7 @@ function subject({ prefix, user, address, dry_run: isDryRun }) {
   const path = fromBase64(prefix);
   const link = h("a", { class: "mono", href: href("usage", { prefix: path }) }, shortKey(path) || "All keys");
   const client = address ? `Address ${address}` : user;
-  return [client ? h("strong", {}, label(client)) : link, isDryRun && badge("Dry run")];
+  return [client ? h("strong", {}, label(client)) : link, isDryRun && badge("Not enforced")];
 }
 
 /** @param {{exceeded?: string}} status */
