@@ -2,10 +2,12 @@
 
 mod endpoints;
 mod kv;
+mod outcome;
 mod watch;
 
 pub use endpoints::{Contact, Given, MEMBERS_MAX, URLS_MAX, member_name};
 pub use kv::is_too_large;
+pub use outcome::{in_doubt, is_in_doubt, may_be_applied};
 pub use watch::{Event, Watch, decode_event};
 
 use crate::Result;

@@ -7,7 +7,7 @@ use rusd_proto::etcdserverpb::{RangeRequest, ResponseHeader};
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
-/// How often a long phase shows its progress, and renews its token.
+/// How often a long phase shows its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// For how long after its first failure, and at what interval, a request is retried.
 const RETRY_PERIOD: Duration = Duration::from_secs(30);
@@ -41,8 +41,9 @@ pub fn is_final(settings: &Settings, error: &str) -> bool {
         || settings.token.is_some() && is_stale_token(error)
 }
 
+/// etcd's gRPC proxy sends the ID 0 in the responses that it makes up. That says nothing about the cluster.
 fn check_id(found: u64, id: u64) -> Result<()> {
-    match found == id {
+    match found == id || found == 0 || id == 0 {
         true => Ok(()),
         false => Err(format!("{OTHER_CLUSTER} {found:x}, not {id:x}")),
     }
@@ -137,6 +138,9 @@ impl<'a> Cluster<'a> {
         let probe = || crate::scan::probe(&read.key, read.serializable);
         let (_, seen) = self.last_read.get_or_insert_with(|| (probe(), header));
         seen.revision = seen.revision.max(header.revision);
+        if seen.cluster_id == 0 {
+            seen.cluster_id = header.cluster_id;
+        }
         check_id(header.cluster_id, seen.cluster_id)
             .map_err(|error| format!("the cluster has changed: {error}"))
     }
@@ -146,31 +150,11 @@ impl<'a> Cluster<'a> {
         self.reported = Instant::now();
     }
 
-    /// A token may expire during the replay or the question, so each phase logs in.
-    pub fn log_in(&mut self) -> Result<()> {
-        self.start_phase();
-        let Some((name, password)) = &self.settings.user else {
-            return Ok(());
-        };
-        self.runtime
-            .block_on(self.client.log_in(&self.connection, name, password))
-    }
-
-    /// Prints a line if one is due, and returns whether it was.
-    pub fn show_progress(&mut self, done: &str, keys: usize) -> bool {
-        let is_due = self.reported.elapsed() >= PROGRESS_INTERVAL;
-        if is_due {
+    /// Prints a line if one is due.
+    pub fn show_progress(&mut self, done: &str, keys: usize) {
+        if self.reported.elapsed() >= PROGRESS_INTERVAL {
             eprintln!("{done} {keys} keys");
             self.reported = Instant::now();
-        }
-        is_due
-    }
-
-    /// For requests that are not retried: under a rate limit, a phase can outlast a token.
-    pub fn report_progress(&mut self, done: &str, keys: usize) -> Result<()> {
-        match self.show_progress(done, keys) {
-            true => self.log_in(),
-            false => Ok(()),
         }
     }
 

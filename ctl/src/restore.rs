@@ -2,8 +2,10 @@
 //!
 //! Each write is conditional on the key being as it was when the plan was made. The plan has no keys or values, so
 //! each phase reads the source again.
+//!
+//! Reads and conditional writes are idempotent, so both continue at another endpoint after a failure.
 
-use crate::client::{Client, Connection, is_too_large};
+use crate::client::{Client, Connection, is_in_doubt, is_too_large};
 use crate::cluster::Cluster;
 use crate::recovery::kubernetes::{PodRisk, pod_risk};
 use crate::recovery::switch;
@@ -14,6 +16,7 @@ use rusd_proto::etcdserverpb::{self as pb, request_op, response_op};
 use rusd_proto::mvccpb::KeyValue;
 use serde::Serialize;
 use std::collections::btree_map::{BTreeMap, Entry};
+use std::ops::Range;
 
 /// A batch is in flight at once, with one request for each of its groups of keys.
 const BATCH_GROUPS: usize = 64;
@@ -127,29 +130,26 @@ fn is_over_a_limit(error: &str) -> bool {
     is_too_large(error) || error.contains("too many operations")
 }
 
-fn split<'a, T>(part: &'a [T], pending: &mut Vec<&'a [T]>) {
-    let (first, second) = part.split_at(part.len() / 2);
-    pending.extend([second, first]);
+/// The two halves of a part of a group, in the order for a stack.
+fn halves(part: Range<usize>) -> [Range<usize>; 2] {
+    let middle = part.start.midpoint(part.end);
+    [middle..part.end, part.start..middle]
 }
 
-/// The cluster's ID, and a response for each key.
+/// A response for each key.
 async fn read_part(
     client: &Client,
     to: &Connection,
     part: &[KeyValue],
     keys_only: bool,
-) -> Result<(u64, Vec<pb::RangeResponse>)> {
+) -> Result<Vec<pb::RangeResponse>> {
     let read = |kv: &KeyValue| pb::RangeRequest {
         key: kv.key.clone(),
         keys_only,
         ..pb::RangeRequest::default()
     };
     if let [kv] = part {
-        let response = client.range(to, read(kv)).await?;
-        return Ok((
-            response.header.unwrap_or_default().cluster_id,
-            vec![response],
-        ));
+        return Ok(vec![client.range(to, read(kv)).await?]);
     }
     let operation = |kv| pb::RequestOp {
         request: Some(request_op::Request::RequestRange(read(kv))),
@@ -166,18 +166,56 @@ async fn read_part(
         },
     ));
     match ranges.len() == part.len() {
-        true => Ok((response.header.unwrap_or_default().cluster_id, ranges)),
+        true => Ok(ranges),
         false => Err("the member has not answered each read of a transaction".into()),
     }
 }
 
-#[derive(Clone, Copy)]
+/// What is known about the write of one key.
+#[derive(Clone, Copy, Debug, PartialEq)]
 enum Outcome {
+    /// It was not sent yet, or each attempt was refused.
+    Pending,
+    /// An attempt got no verdict, and may have been applied.
+    Unknown,
     Written,
     /// It is equal if an interrupted run's write has arrived late.
     Changed {
         is_equal: bool,
     },
+    TooLarge,
+}
+
+impl Outcome {
+    fn is_settled(&self) -> bool {
+        !matches!(self, Self::Pending | Self::Unknown)
+    }
+
+    fn after(self, attempt: &Result<Self>) -> Self {
+        match attempt {
+            // The attempt without a verdict has written the value.
+            Ok(Self::Changed { is_equal: true }) if self == Self::Unknown => Self::Written,
+            Ok(outcome) => *outcome,
+            Err(error) if is_too_large(error) => Self::TooLarge,
+            Err(error) if is_in_doubt(error) => Self::Unknown,
+            Err(_) => self,
+        }
+    }
+}
+
+/// The writes of one transaction, each with the modification revision that it requires, and their outcomes.
+#[derive(Default)]
+struct Group {
+    puts: Vec<(pb::PutRequest, i64)>,
+    outcomes: Vec<Outcome>,
+}
+
+/// Says how many keys a failed run has written.
+fn progress_text(written: usize, unknown: usize) -> String {
+    match unknown {
+        0 => format!("{written} keys were written"),
+        _ => format!("{written} keys were written, and {unknown} more may have been"),
+    }
 }
 
 async fn write_key(
@@ -207,34 +245,39 @@ async fn write_key(
     })
 }
 
-/// The outcome for each key. A transaction that fails is split, until the keys that cause it are alone.
-async fn write_group(
-    client: &Client,
-    to: &Connection,
-    puts: &[(pb::PutRequest, i64)],
-) -> Vec<Result<Outcome>> {
-    let (mut outcomes, mut pending) = (Vec::new(), vec![puts]);
-    while let Some(part) = pending.pop() {
-        let outcome = match part {
-            [] => continue,
-            [(put, revision)] => write_key(client, to, put, *revision).await,
-            _ => match client.put_all_if_unchanged(to, part).await {
-                Ok(true) => Ok(Outcome::Written),
-                Err(error) if !is_over_a_limit(&error) => Err(error),
-                _ => {
-                    split(part, &mut pending);
-                    continue;
-                }
-            },
-        };
-        // Any other error would also meet the remaining keys.
-        if outcome.as_ref().is_err_and(|it| !is_too_large(it)) {
-            outcomes.resize(puts.len(), outcome);
-            break;
+impl Group {
+    /// Settles the keys in order, from the first one that is not settled. A transaction that fails is split, until the
+    /// keys that cause it are alone.
+    async fn write(&mut self, client: &Client, to: &Connection) -> Result<()> {
+        let mut pending = Vec::new();
+        pending.push(self.outcomes.partition_point(Outcome::is_settled)..self.puts.len());
+        while let Some(part) = pending.pop() {
+            let puts = &self.puts[part.clone()];
+            let attempt = match puts {
+                [] => continue,
+                [(put, revision)] => write_key(client, to, put, *revision).await,
+                _ => match client.put_all_if_unchanged(to, puts).await {
+                    Ok(true) => Ok(Outcome::Written),
+                    Err(error) if !is_over_a_limit(&error) => Err(error),
+                    _ => {
+                        pending.extend(halves(part));
+                        continue;
+                    }
+                },
+            };
+            for outcome in &mut self.outcomes[part] {
+                *outcome = outcome.after(&attempt);
+            }
+            // Any other error would also meet the remaining keys.
+            if let Err(error) = attempt
+                && !is_too_large(&error)
+            {
+                let key = puts[0].0.key.escape_ascii().to_string();
+                return Err(format!("cannot write {key:.1000}: {error}"));
+            }
         }
-        outcomes.resize(outcomes.len() + part.len(), outcome);
+        Ok(())
     }
-    outcomes
 }
 
 impl<'a> Restore<'a> {
@@ -295,21 +338,22 @@ impl<'a> Restore<'a> {
         visit(&batch)
     }
 
-    /// The cluster's ID, and the steps. `leases` says which of the group's leases exist.
+    /// `leases` says which of the group's leases exist.
     async fn plan_group(
         &self,
         client: &Client,
         to: &Connection,
         group: &[KeyValue],
         leases: &BTreeMap<i64, bool>,
-    ) -> Result<(u64, Vec<Step>)> {
-        let (mut cluster_id, mut steps, mut pending) = (0, Vec::new(), vec![group]);
-        while let Some(part) = pending.pop() {
-            let responses;
-            (cluster_id, responses) = match read_part(client, to, part, !self.reads_values).await {
-                Ok(read) => read,
+    ) -> Result<Vec<Step>> {
+        let (mut steps, mut pending) = (Vec::new(), Vec::new());
+        pending.push(0..group.len());
+        while let Some(range) = pending.pop() {
+            let part = &group[range.clone()];
+            let responses = match read_part(client, to, part, !self.reads_values).await {
+                Ok(responses) => responses,
                 Err(error) if part.len() > 1 && is_over_a_limit(&error) => {
-                    split(part, &mut pending);
+                    pending.extend(halves(range));
                     continue;
                 }
                 Err(error) => {
@@ -325,49 +369,50 @@ impl<'a> Restore<'a> {
                 ));
             }
         }
-        Ok((cluster_id, steps))
+        Ok(steps)
     }
 
     /// A step for each key of the source, and the cluster's ID if there is a key.
     pub fn plan(&self, cluster: &mut Cluster) -> Result<(Vec<Step>, Option<u64>)> {
-        cluster.log_in()?;
+        cluster.start_phase();
         let (mut steps, mut leases, mut cluster_id) =
             (Vec::new(), BTreeMap::from([(0, true)]), None);
         self.in_batches(|batch| {
-            cluster.report_progress("compared", steps.len())?;
-            cluster.run(async |client, to| {
+            if let (None, Some(first)) = (cluster_id, batch.iter().flatten().next()) {
+                cluster_id = Some(scan::current(cluster, &first.key)?.cluster_id);
+            }
+            cluster.show_progress("compared", steps.len());
+            let planned = cluster.retry(async |client, to| {
                 for kv in batch.iter().flatten() {
                     if let Entry::Vacant(unknown) = leases.entry(kv.lease) {
                         unknown.insert(client.lease_exists(to, kv.lease).await?);
                     }
                 }
-                for planned in join_all(
-                    batch
-                        .iter()
-                        .map(|it| self.plan_group(client, to, it, &leases)),
-                )
-                .await
-                {
-                    let (id, of_group) = planned?;
-                    cluster_id = Some(id);
-                    steps.extend(of_group);
-                }
-                Ok(())
-            })
+                let groups = batch.iter();
+                let planned = join_all(groups.map(|it| self.plan_group(client, to, it, &leases)));
+                planned.await.into_iter().collect::<Result<Vec<_>>>()
+            })?;
+            steps.extend(planned.into_iter().flatten());
+            Ok(())
         })?;
         Ok((steps, cluster_id))
     }
 
     /// Returns the number of keys that were written. The step of a key that has changed becomes `SkipChanged`.
     pub fn write(&self, cluster: &mut Cluster, steps: &mut [Step]) -> Result<usize> {
-        cluster.log_in()?;
-        let (mut steps, mut written, mut too_large) = (steps.iter_mut(), 0, Vec::new());
+        cluster.start_phase();
+        let (mut steps, mut too_large) = (steps.iter_mut(), Vec::new());
+        let (mut written, mut unknown, mut last_written) = (0, 0, None);
         let result = self.in_batches(|batch| {
-            cluster.report_progress("wrote", written)?;
+            // After a failure, only an endpoint that has the earlier writes may continue.
+            if let Some(key) = last_written.take() {
+                scan::current(cluster, &key)?;
+            }
+            cluster.show_progress("wrote", written);
             let (mut groups, mut pending) = (Vec::new(), Vec::new());
-            for group in batch {
-                let mut puts = Vec::new();
-                for (kv, step) in group
+            for saved in batch {
+                let mut group = Group::default();
+                for (kv, step) in saved
                     .iter()
                     .zip(steps.by_ref())
                     .filter(|(_, step)| step.writes())
@@ -378,26 +423,28 @@ impl<'a> Restore<'a> {
                         lease: if step.lease_gone { 0 } else { kv.lease },
                         ..pb::PutRequest::default()
                     };
-                    puts.push((put, step.mod_revision));
+                    group.puts.push((put, step.mod_revision));
+                    group.outcomes.push(Outcome::Pending);
                     pending.push((kv, step));
                 }
-                groups.push(puts);
+                groups.push(group);
             }
-            let outcomes = cluster.run(async |client, to| {
-                join_all(groups.iter().map(|puts| write_group(client, to, puts))).await
+            let result = cluster.retry(async |client, to| {
+                let results = join_all(groups.iter_mut().map(|it| it.write(client, to))).await;
+                results.into_iter().collect::<Result<()>>()
             });
-            let mut result = Ok(());
-            for ((kv, step), outcome) in pending.into_iter().zip(outcomes.into_iter().flatten()) {
+            let outcomes = groups.into_iter().flat_map(|it| it.outcomes);
+            for ((kv, step), outcome) in pending.into_iter().zip(outcomes) {
                 match outcome {
-                    Ok(Outcome::Written) => written += 1,
-                    Ok(Outcome::Changed { is_equal }) => {
+                    Outcome::Pending => {}
+                    Outcome::Unknown => unknown += 1,
+                    Outcome::Written => {
+                        (written, last_written) = (written + 1, Some(kv.key.clone()))
+                    }
+                    Outcome::Changed { is_equal } => {
                         (step.action, step.is_equal) = (Action::SkipChanged, is_equal)
                     }
-                    Err(error) if is_too_large(&error) => too_large.push(key_name(kv)),
-                    Err(error) if result.is_ok() => {
-                        result = Err(format!("cannot write {}: {error}", key_name(kv)))
-                    }
-                    Err(_) => {}
+                    Outcome::TooLarge => too_large.push(key_name(kv)),
                 }
             }
             result
@@ -409,6 +456,34 @@ impl<'a> Restore<'a> {
             )),
             None => Ok(written),
         });
-        result.map_err(|error| format!("{error}. {written} keys were written"))
+        result.map_err(|error| format!("{error}. {}", progress_text(written, unknown)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::in_doubt;
+
+    #[test]
+    fn a_write_without_a_verdict_stays_unknown_until_the_key_is_read() {
+        let (lost, refused) = (Err(in_doubt("reset".into())), Err("quota exceeded".into()));
+        let found = |is_equal| Ok(Outcome::Changed { is_equal });
+        for (attempts, expected) in [
+            (vec![refused.clone()], Outcome::Pending),
+            (vec![lost.clone(), refused.clone()], Outcome::Unknown),
+            (vec![lost.clone(), found(true)], Outcome::Written),
+            (
+                vec![lost, found(false)],
+                Outcome::Changed { is_equal: false },
+            ),
+            (
+                vec![refused, found(true)],
+                Outcome::Changed { is_equal: true },
+            ),
+        ] {
+            let outcome = attempts.iter().fold(Outcome::Pending, Outcome::after);
+            assert_eq!(outcome, expected, "{attempts:?}");
+        }
     }
 }

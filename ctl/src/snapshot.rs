@@ -2,7 +2,7 @@
 
 use crate::cli::Settings;
 use crate::client::{Client, Connection, reason};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, is_final, is_stale_token};
 use crate::partial_file::PartialFile;
 use crate::recovery::switch;
 use crate::{Result, text};
@@ -99,6 +99,21 @@ fn is_intact(mut file: &File) -> io::Result<bool> {
     Ok(length > 0 && checksum.finish().as_ref() == stored)
 }
 
+/// Adds the remedy to a failure to find a member that is known to be current.
+fn with_advice(settings: &Settings, error: String) -> String {
+    let is_refusal = is_final(settings, &error) || is_stale_token(&error);
+    let is_learner = |part: &str| part.contains("not supported for learner");
+    let advice = if error.split("; ").all(is_learner) {
+        "A learner cannot confirm that it has every acknowledged write: give a voter in --endpoints, or --serializable \
+         to save the learner's state as it is"
+    } else if error.contains("a linearizable read failed") && !is_refusal {
+        "If the quorum is lost, --serializable saves one member's state as it is"
+    } else {
+        return error;
+    };
+    format!("{error}. {advice}")
+}
+
 pub fn run(args: &ArgMatches) -> Result<String> {
     let args = args
         .subcommand_matches("save")
@@ -112,12 +127,7 @@ pub fn run(args: &ArgMatches) -> Result<String> {
                 .into(),
         );
     }
-    let advise = |error: String| match error.contains("a linearizable read failed") {
-        true => format!(
-            "{error}. If the quorum is lost, --serializable saves one member's state as it is"
-        ),
-        false => error,
-    };
+    let advise = |error| with_advice(&settings, error);
     let cluster = Cluster::open(&settings, true).map_err(advise)?;
     // etcd would send a stale state without a word. `open` has checked a member that it chose among several.
     if is_sole && !is_serializable {
@@ -141,4 +151,32 @@ pub fn run(args: &ArgMatches) -> Result<String> {
         report += &format!("Server version {}\n", text::printable(&version));
     }
     Ok(report)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_quorum_is_doubted_only_if_no_member_has_named_another_cause() {
+        for (cause, expected) in [
+            (
+                "etcdserver: rpc not supported for learner",
+                Some("give a voter"),
+            ),
+            (
+                "no response within 5s (--command-timeout)",
+                Some("the quorum is lost"),
+            ),
+            ("etcdserver: user name is empty", None),
+            ("etcdserver: invalid auth token", None),
+        ] {
+            let error = format!("a linearizable read failed: {cause}");
+            let text = with_advice(&Settings::default(), error);
+            let found = ["give a voter", "the quorum is lost"]
+                .into_iter()
+                .find(|it| text.contains(it));
+            assert_eq!(found, expected, "{text}");
+        }
+    }
 }

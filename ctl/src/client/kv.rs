@@ -1,6 +1,6 @@
 //! Reading and writing keys. A read or a conditional write waits for as long as a rate limit tells it to.
 
-use super::{Client, Connection};
+use super::{Client, Connection, in_doubt, may_be_applied, reason};
 use crate::Result;
 use bytes::Bytes;
 use prost::Message;
@@ -58,17 +58,6 @@ async fn within_rate_limit<T>(request: impl AsyncFn() -> Result<T>) -> Result<T>
     request().await
 }
 
-/// A write is never repeated, because only a refusal proves that it was not applied.
-fn write_error(error: String) -> String {
-    let is_undecided = ["timed out", "leader changed", "stopped"]
-        .iter()
-        .any(|it| error.contains(it));
-    match !is_undecided && (error.starts_with("etcdserver: ") || is_too_large(&error)) {
-        true => error,
-        false => format!("{error}. The write may have been applied"),
-    }
-}
-
 fn kv_client(to: &Connection, response_bytes_max: usize) -> KvClient<Channel> {
     KvClient::new(to.channel.clone()).max_decoding_message_size(response_bytes_max)
 }
@@ -117,8 +106,12 @@ impl Client {
         ) -> std::result::Result<Response<T>, Status>,
     ) -> Result<T> {
         let mut client = kv_client(to, usize::MAX);
-        let call = self.call(method(&mut client, self.request(request)));
-        call.await.map_err(write_error)
+        let call = async { Ok(method(&mut client, self.request(request)).await) };
+        match self.wait(call).await.map_err(in_doubt)? {
+            Ok(response) => Ok(response.into_inner()),
+            Err(status) if may_be_applied(&status) => Err(in_doubt(reason(status))),
+            Err(status) => Err(reason(status)),
+        }
     }
 
     /// Writes a key if it still has this modification revision. That of an absent key is 0.
@@ -200,10 +193,11 @@ impl Client {
                 request: Some(write),
             });
         }
-        Ok(self.txn_within(to, request, usize::MAX).await?.succeeded)
+        let write = async || self.write(to, request.clone(), KvClient::txn).await;
+        Ok(within_rate_limit(write).await?.succeeded)
     }
 
-    /// A response over `bytes_max` is not received. Its error [`is_too_large`].
+    /// A transaction that only reads. A response over `bytes_max` is not received. Its error [`is_too_large`].
     pub async fn txn_within(
         &self,
         to: &Connection,
@@ -255,22 +249,21 @@ impl Client {
             return Ok(Checked::Skipped);
         }
         let write = async || {
-            let mut client = KvClient::new(to.channel.clone());
             if let Some(put) = put.clone() {
-                let written = self.call(client.put(self.request(put))).await?;
+                let written = self.write(to, put, KvClient::put).await?;
                 return Ok(Some(written.header.unwrap_or_default().revision));
             }
             let delete = pb::DeleteRangeRequest {
                 key: key.clone(),
                 ..pb::DeleteRangeRequest::default()
             };
-            let done = self.call(client.delete_range(self.request(delete))).await?;
+            let done = self.write(to, delete, KvClient::delete_range).await?;
             Ok((done.deleted > 0).then_some(done.header.unwrap_or_default().revision))
         };
         let Some(revision) = within_rate_limit(write).await? else {
             return Ok(Checked::Skipped);
         };
-        let replaced = read(revision - 1).await?;
+        let replaced = read(revision - 1).await.map_err(in_doubt)?;
         // A key that was deleted meanwhile is absent, and so may be written.
         Ok(match [0, mod_revision].contains(&replaced.mod_revision) {
             true => Checked::Written,

@@ -93,7 +93,8 @@ impl Insight {
         request: Bytes,
         token: Option<&AsciiMetadataValue>,
     ) -> Result<Bytes, EtcdError> {
-        match upstream.call(call, request.clone(), token).await {
+        let outcome = upstream.call(call, request.clone(), token).await;
+        match outcome.map_err(|it| it.error) {
             Ok((response, _)) => {
                 let url = upstream.link().await.map(|it| it.connection.url.clone());
                 self.with_history.replace(url.ok());
@@ -132,7 +133,10 @@ impl Insight {
         let status =
             Call::at("maintenance/status").ok_or_else(|| internal("Status has no descriptor"))?;
         let refused = upstream.call(&status, Bytes::new(), token).await.err();
-        if let Some(error) = refused.filter(|it| it.code() != Code::Unavailable) {
+        if let Some(error) = refused
+            .map(|it| it.error)
+            .filter(|it| it.code() != Code::Unavailable)
+        {
             return Err(error);
         }
         let client = upstream.client(token).with_aged_token();

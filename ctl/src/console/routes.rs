@@ -2,6 +2,7 @@
 
 use super::Console;
 use super::calls::Call;
+use super::upstream::Failure;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::header::{AUTHORIZATION, LOCATION};
@@ -123,7 +124,8 @@ impl Console {
         let token = token.transpose().map_err(invalid)?;
         let body = read_json(request, REQUEST_BYTES_MAX).await?;
         let request = json::read(call.method.input(), &body)?;
-        if self.read_only && !(call.is_read)(&request) {
+        let is_read = (call.is_read)(&request);
+        if self.read_only && !is_read {
             let message = "this call writes, and rusdctl console runs with --read-only";
             return Ok(own_refusal(Code::PermissionDenied, "read-only", message));
         }
@@ -138,7 +140,7 @@ impl Console {
             _ if call.method.is_server_streaming() => {
                 let (first, rest) = match upstream.call(&call, request, token).await {
                     Ok(responses) => responses,
-                    Err(error) => {
+                    Err(Failure { error, .. }) => {
                         return Ok(whole(json_response(
                             errors::status(&error),
                             errors::line(&error),
@@ -150,7 +152,20 @@ impl Console {
                 let body = StreamBody::new(frames).boxed_unsync();
                 return Ok(rusd_json::stream_response(body));
             }
-            _ => upstream.call(&call, request, token).await?.0,
+            _ => match upstream.call(&call, request, token).await {
+                Ok((response, _)) => response,
+                // By this code alone, the page would say that the write may have been applied.
+                Err(it)
+                    if !is_read && !it.may_be_applied && it.error.code() == Code::Unavailable =>
+                {
+                    return Ok(own_refusal(
+                        Code::Unavailable,
+                        "not-applied",
+                        &it.error.to_string(),
+                    ));
+                }
+                Err(failure) => return Err(failure.error),
+            },
         };
         let mut text = Vec::new();
         json::write(of, response, &mut text)?;

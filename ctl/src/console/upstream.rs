@@ -3,7 +3,7 @@
 use super::calls::Call;
 use super::codec::Marshalled;
 use crate::cli::Settings;
-use crate::client::{Client, Connection, cause};
+use crate::client::{Client, Connection, cause, in_doubt, may_be_applied};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use prost::Message;
@@ -32,6 +32,31 @@ const STALE_LOGIN: [&str; 3] = [
 
 /// The first response of a call, and the further ones of a stream.
 pub type Responses = (Bytes, BoxStream<'static, Result<Bytes, EtcdError>>);
+
+/// Why a call has failed.
+pub struct Failure {
+    pub error: EtcdError,
+    /// False if the call is known to have had no effect.
+    pub may_be_applied: bool,
+}
+
+impl From<EtcdError> for Failure {
+    fn from(error: EtcdError) -> Self {
+        Self {
+            error,
+            may_be_applied: true,
+        }
+    }
+}
+
+impl Failure {
+    fn without_effect(error: EtcdError) -> Self {
+        Self {
+            error,
+            may_be_applied: false,
+        }
+    }
+}
 
 pub struct Link {
     pub connection: Connection,
@@ -119,53 +144,46 @@ impl Upstream {
         current.take_if(|current| Rc::ptr_eq(current, link));
     }
 
-    /// Makes a call. A read tries each endpoint. A write is not sent again if it may have been applied.
+    /// Makes a call, and tries each endpoint. A write is not sent again if it may have been applied.
     pub async fn call(
         &self,
         call: &Call,
         request: Bytes,
         token: Option<&AsciiMetadataValue>,
-    ) -> Result<Responses, EtcdError> {
+    ) -> Result<Responses, Failure> {
         let is_read = (call.is_read)(&request);
         // One more than the endpoints, because the first attempt may find a connection that was closed long ago.
-        let mut retries = if is_read {
-            self.settings.endpoints.len()
-        } else {
-            0
-        };
+        let mut retries = self.settings.endpoints.len();
         let mut may_log_in = token.is_none() && self.user.is_some();
         loop {
-            let link = self.link().await?;
-            let error = match self.attempt(&link, call, request.clone(), token).await {
+            let link = self.link().await.map_err(Failure::without_effect)?;
+            let failure = match self.attempt(&link, call, request.clone(), token).await {
                 Ok(responses) => return Ok(responses),
-                Err(error) => error,
+                Err(failure) => failure,
             };
-            let message = error.to_string();
+            let message = failure.error.to_string();
             if may_log_in && is_stale_login(&message) {
                 may_log_in = false;
                 let login = self.log_in(&link).await;
                 login.map_err(|error| {
-                    refusal(
+                    Failure::without_effect(refusal(
                         Code::Unavailable,
                         format_args!("cannot log in with --user: {error}"),
-                    )
+                    ))
                 })?;
                 continue;
             }
-            if error.code() != Code::Unavailable && !message.contains("not supported for learner") {
-                return Err(error);
+            if failure.error.code() != Code::Unavailable
+                && !message.contains("not supported for learner")
+            {
+                return Err(failure);
             }
             self.retire(&link).await;
-            retries = match retries.checked_sub(1) {
-                Some(retries) => retries,
-                None if is_read => return Err(error),
-                None => {
-                    let message = format!(
-                        "{message}. The write may have been applied: check before you repeat it"
-                    );
-                    return Err(refusal(Code::Unavailable, message));
-                }
-            };
+            if !is_read && failure.may_be_applied {
+                let message = in_doubt(message) + ": check before you repeat it";
+                return Err(refusal(Code::Unavailable, message).into());
+            }
+            retries = retries.checked_sub(1).ok_or(failure)?;
         }
     }
 
@@ -203,7 +221,7 @@ impl Upstream {
         call: &Call,
         request: Bytes,
         token: Option<&AsciiMetadataValue>,
-    ) -> Result<Responses, EtcdError> {
+    ) -> Result<Responses, Failure> {
         let is_watch = call.method.is_server_streaming();
         // The member keeps a watch for as long as its requests continue.
         let (reading, dropped) = oneshot::channel::<()>();
@@ -238,7 +256,10 @@ impl Upstream {
         };
         let first = self.in_time(link, token, first).await?;
         let url = &link.connection.url;
-        let (first, rest) = first.map_err(error_of)?;
+        let (first, rest) = first.map_err(|status| Failure {
+            may_be_applied: may_be_applied(&status),
+            error: error_of(status),
+        })?;
         let first = first.ok_or_else(|| internal(format_args!("{url} has sent no response")))?;
         if !is_watch {
             return Ok((first, stream::empty().boxed()));
@@ -248,7 +269,7 @@ impl Upstream {
             .map_err(internal)?
             .cancel_reason;
         if token.is_none() && self.user.is_some() && is_stale_login(&reason) {
-            return Err(refusal(Code::Unauthenticated, reason));
+            return Err(refusal(Code::Unauthenticated, reason).into());
         }
         let (mut alive, to) = (link.alive.subscribe(), link.connection.clone());
         let (client, has_others) = (self.client(None), self.settings.endpoints.len() > 1);

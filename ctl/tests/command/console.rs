@@ -19,7 +19,11 @@ use std::time::Duration;
 struct Mock {
     url: String,
     calls: Arc<Mutex<Vec<String>>>,
-    _runtime: tokio::runtime::Runtime,
+    /// The tasks that serve the open connections.
+    connections: Arc<Mutex<Vec<tokio::task::JoinHandle<()>>>>,
+    listening: tokio::task::JoinHandle<()>,
+    stopping: tokio::sync::watch::Sender<()>,
+    runtime: tokio::runtime::Runtime,
 }
 
 impl Mock {
@@ -46,16 +50,45 @@ impl Mock {
                 Ok::<_, Infallible>(Response::new(body))
             }
         });
-        runtime.spawn(async move {
+        let (connections, stopping) = (
+            Arc::<Mutex<Vec<_>>>::default(),
+            tokio::sync::watch::Sender::new(()),
+        );
+        let (open, stop) = (connections.clone(), stopping.subscribe());
+        let listening = runtime.spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
-                tokio::spawn(server.serve_connection(TokioIo::new(stream), respond.clone()));
+                let connection = server.serve_connection(TokioIo::new(stream), respond.clone());
+                let mut stop = stop.clone();
+                open.lock().unwrap().push(tokio::spawn(async move {
+                    let mut connection = std::pin::pin!(connection);
+                    tokio::select! {
+                        _ = &mut connection => return,
+                        _ = stop.changed() => connection.as_mut().graceful_shutdown(),
+                    }
+                    let _closed_by_the_console = connection.await;
+                }));
             }
         });
         Self {
             url,
             calls,
-            _runtime: runtime,
+            connections,
+            listening,
+            stopping,
+            runtime,
+        }
+    }
+
+    /// Closes the port. A graceful shutdown waits for the answer to a ping, so the console then knows that its
+    /// connection has ended.
+    fn stop(self) {
+        self.listening.abort();
+        self.runtime.block_on(self.listening).unwrap_err();
+        self.stopping.send_replace(());
+        let connections = std::mem::take(&mut *self.connections.lock().unwrap());
+        for connection in connections {
+            self.runtime.block_on(connection).unwrap();
         }
     }
 
@@ -236,6 +269,24 @@ fn a_read_fails_over_but_a_write_is_sent_once() {
         assert_eq!([call(path), call("put")], [status, 200]);
         assert_eq!(members.each_ref().map(Mock::calls), calls);
     }
+}
+
+#[test]
+fn a_write_whose_connection_is_refused_moves_on_or_is_reported_as_not_applied() {
+    let [first, second] = [Mock::start("0"), Mock::start("0")];
+    let mut console = Console::start(&[&format!("--endpoints={},{}", first.url, second.url)]);
+    let session = console.session();
+    let put = || console.send("POST /v3/kv/put", &[&session], json!({}));
+    first.stop();
+    assert_eq!(put().0, 200);
+    assert_eq!(second.calls(), "Put");
+    second.stop();
+    let (status, body) = put();
+    assert_eq!(
+        (status, &body["reason"]),
+        (503, &json!("not-applied")),
+        "{body}"
+    );
 }
 
 #[test]

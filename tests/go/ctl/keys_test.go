@@ -16,6 +16,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc"
 
 	h "rusd/tests/harness"
@@ -245,6 +246,30 @@ func TestWatchResumesUnlessHistoryIsMissingOrTheClusterHasChanged(t *testing.T) 
 }
 
 // The first page is larger than a pipe, so the command waits there for the test.
+// sharedWatches answers as etcd's gRPC proxy does when it already watches the key for another client.
+type sharedWatches struct{ pb.UnimplementedWatchServer }
+
+func (sharedWatches) Watch(stream pb.Watch_WatchServer) error {
+	revision := h.Must(stream.Recv()).GetCreateRequest().StartRevision
+	stream.Send(&pb.WatchResponse{Header: &pb.ResponseHeader{Revision: revision}, Created: true})
+	for _, cluster := range []uint64{7, 8} {
+		event := &mvccpb.Event{Kv: &mvccpb.KeyValue{Key: []byte("k"), Value: fmt.Append(nil, cluster), ModRevision: revision}}
+		stream.Send(&pb.WatchResponse{Header: &pb.ResponseHeader{ClusterId: cluster, Revision: revision}, Events: []*mvccpb.Event{event}})
+	}
+	<-stream.Context().Done()
+	return nil
+}
+
+func TestWatchTakesTheClusterIDOfAProxyAsUnknown(t *testing.T) {
+	needRusdctl(t)
+	listener, server := h.Must(net.Listen("tcp", "127.0.0.1:0")), grpc.NewServer()
+	pb.RegisterWatchServer(server, sharedWatches{})
+	go server.Serve(listener)
+	defer server.Stop()
+	c := tenants{h.Contents{Ctx: t.Context()}, t, &h.Server{Addr: listener.Addr().String()}, t.TempDir()}
+	same(t, "the events", c.background("watch k --rev=5").ends(2, "it is in cluster 8, not 7"), "PUT\nk\n7\n")
+}
+
 func TestALongReadHasOneRevisionOrFails(t *testing.T) {
 	onRusdAndEtcd(t, func(c tenants) {
 		c.Put(c.t, 100, 4000)

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -144,9 +145,6 @@ func TestAnInterruptedImportCanBeRepeated(t *testing.T) {
 		return c.background("import file" + endpoint), <-held
 	}
 	j, proceed := writing()
-	proceed(false)
-	j.ends(2, "Repeat the command")
-	j, proceed = writing()
 	h.Check(t, j.cmd.Process.Signal(os.Interrupt))
 	j.ends(130, "Repeat the command")
 	proceed(false)
@@ -159,6 +157,54 @@ func TestAnInterruptedImportCanBeRepeated(t *testing.T) {
 	proceed(true)
 	h.Check(t, lacks(j.ends(1, ""), "skip, changed meanwhile     /a/299\nKeys: 2 created, 0 overwritten, 298 equal, 1 skipped"))
 	c.has(slices.Replace(want, 299, 300, "/a/299=meanwhile")...)
+}
+
+// loseResponse relays one connection, and closes it once the member has applied the write of /a/z. The client gets
+// nothing after it has sent the value "marker".
+func (c tenants) loseResponse() (endpoint string) {
+	listener := h.Must(net.Listen("tcp", "127.0.0.1:0"))
+	go func() {
+		client, member := h.Must(listener.Accept()), h.Must(net.Dial("tcp", c.server.Addr))
+		listener.Close()
+		defer client.Close()
+		defer member.Close()
+		var isMuted atomic.Bool
+		go func() {
+			for buffer := make([]byte, 1<<16); ; {
+				n, err := member.Read(buffer)
+				if err != nil || isMuted.Load() {
+					return
+				}
+				client.Write(buffer[:n])
+			}
+		}()
+		var sent []byte
+		for buffer := make([]byte, 1<<16); !isMuted.Load(); {
+			n, err := client.Read(buffer)
+			if err != nil {
+				return
+			}
+			sent = append(sent, buffer[:n]...)
+			isMuted.Store(strings.Contains(string(sent), "marker"))
+			member.Write(buffer[:n])
+		}
+		go io.Copy(member, client)
+		<-c.Client.Watch(c.Ctx, "/a/z", clientv3.WithRev(1))
+	}()
+	return listener.Addr().String()
+}
+
+func TestImportMovesOnAndCountsTheWritesWhoseResponseWasLost(t *testing.T) {
+	c := startTenants(t, ofRusd())
+	c.save("file", exportHeader+exportLines(3, "v")+`{"key":"/a/z","value":"marker"}`+"\n"+exportEnd)
+	c.run("import file --endpoints="+c.loseResponse()+","+c.server.Addr, 0, "Retrying", "4 created, 0 overwritten, 0 equal")
+	c.has(append(numberedKeys(3, "v"), "/a/z=marker")...)
+	same(t, "the revision", fmt.Sprint(c.revision()), "2")
+
+	c.run("quota set /a/ --max-keys=4", 0)
+	if out := c.run("put /a/more 1", 2, "quota exceeded"); strings.Contains(out, "may have been") {
+		t.Fatalf("a refused write is in doubt: %s", out)
+	}
 }
 
 func TestAFailedExportLeavesNothingThatLooksComplete(t *testing.T) {

@@ -36,10 +36,16 @@ export class ApiError extends Error {
 export const hasCode = (error, code) => error instanceof ApiError && error.code === code;
 
 /**
- * Whether the request got no verdict from the cluster. A write may have been applied.
+ * Whether the request got no verdict from the cluster.
  * @param {unknown} error
  */
 export const isUnanswered = (error) => hasCode(error, Code.unavailable) || hasCode(error, Code.deadline);
+
+/**
+ * Whether a write may have been applied despite this error. rusdctl says so if it knows that the write was not.
+ * @param {unknown} error
+ */
+export const mayBeApplied = (error) => error instanceof ApiError && error.reason !== "not-applied" && isUnanswered(error);
 
 export const credentials = {
   token: "",

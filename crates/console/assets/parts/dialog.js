@@ -1,6 +1,6 @@
 // A modal form.
 
-import { isUnanswered } from "../client/http.js";
+import { mayBeApplied } from "../client/http.js";
 import { fill, h } from "../lib/dom.js";
 import { button } from "./controls.js";
 import { errorNotice } from "./states.js";
@@ -58,8 +58,8 @@ export function openDialog({ title, verb, danger, wide, signal }, body, action) 
       // After a conflict the same button overwrites, so another press of Enter must not reach it.
       else if (submit.classList.contains("destructive")) message.focus();
     } catch (error) {
-      form.say(errorNotice(error), isUnanswered(error) && h("p", {}, "The change may have been applied."));
-      if (isUnanswered(error)) [isInDoubt, cancel.textContent] = [true, "Close"];
+      form.say(errorNotice(error), mayBeApplied(error) && h("p", {}, "The change may have been applied."));
+      if (mayBeApplied(error)) [isInDoubt, cancel.textContent] = [true, "Close"];
     }
     // A conflict says that nothing was changed, but it may be with that attempt.
     if (wasInDoubt) message.append(doubt);

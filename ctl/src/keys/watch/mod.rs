@@ -127,7 +127,14 @@ impl Follower<'_> {
                 key: self.request.key.clone(),
                 ..pb::RangeRequest::default()
             };
-            self.cluster.observe(&read, header)?;
+            // If etcd's proxy shares a watch, it makes up this response, with the requested revision in its header.
+            let is_made_up = response.created && header.cluster_id == 0;
+            let seen = if is_made_up {
+                pb::ResponseHeader::default()
+            } else {
+                header
+            };
+            self.cluster.observe(&read, seen)?;
             let events: Vec<_> = response
                 .events
                 .drain(..)
