@@ -76,7 +76,7 @@ pub fn run(args: &ArgMatches) -> Result<(Vec<u8>, ExitCode)> {
         .get_one::<String>("expired-leases")
         .is_some_and(|it| it == "detach");
     let (mut steps, cluster_id) = restore.plan(cluster)?;
-    cluster_id.inspect(|id| recovery::warn_if_foreign(restored, *id));
+    cluster_id.map_or(Ok(()), |id| replayed.check_cluster(args, id))?;
     let mut keys = Vec::new();
     source(&mut |kv| {
         keys.push(restore::key_name(&kv));

@@ -13,6 +13,8 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+pub const OTHER_CLUSTER: &str = "allow-other-cluster";
+
 pub fn flag(name: &'static str, value: &'static str, help: &'static str) -> Arg {
     Arg::new(name).long(name).value_name(value).help(help)
 }
@@ -32,7 +34,7 @@ pub fn switch(name: &'static str, help: &'static str) -> Arg {
 
 /// The arguments that select the old keys.
 #[rustfmt::skip]
-pub fn source_args() -> [Arg; 6] {
+pub fn source_args() -> [Arg; 7] {
     [
         Arg::new("PREFIX").value_parser(value_parser!(OsString)).help("The prefix of the keys"),
         flag("from", "URL", "The archive, as given to --backup-url"),
@@ -43,6 +45,7 @@ pub fn source_args() -> [Arg; 6] {
         flag("timeline", "NUMBER", "Use only this timeline").value_parser(value_parser!(u32)).requires("from"),
         file_flag("backup-identity", "The age private key of an encrypted archive; repeat it for several")
             .action(ArgAction::Append).requires("from"),
+        switch(OTHER_CLUSTER, "Accept an archive or a saved plan of another cluster ID"),
     ]
 }
 
@@ -63,7 +66,34 @@ pub fn prefix(args: &ArgMatches) -> Result<Bytes> {
     Ok(prefix.clone().into_vec().into())
 }
 
-pub fn replay(args: &ArgMatches) -> rusd_backup_archive::Result<rusd_backup_archive::Temporary> {
+/// The old state from an archive.
+pub struct Replayed {
+    pub restored: Restored,
+    /// The cluster ID of each timeline. A restore gives a cluster a new ID, and a new timeline of the same archive.
+    clusters: Vec<u64>,
+}
+
+impl Replayed {
+    /// Refuses an archive that the cluster has never uploaded to.
+    pub fn check_cluster(&self, args: &ArgMatches, cluster_id: u64) -> Result<()> {
+        let archived = self.restored.claim.cluster;
+        if archived == cluster_id {
+            return Ok(());
+        }
+        let difference =
+            format!("the backup is of cluster {archived:x}, and this is cluster {cluster_id:x}");
+        if !self.clusters.contains(&cluster_id) && !args.get_flag(OTHER_CLUSTER) {
+            return Err(format!(
+                "{difference}, which has no timeline in that archive. No key was written: check --from and \
+                 --endpoints, or give --{OTHER_CLUSTER}"
+            ));
+        }
+        eprintln!("Warning: {difference}");
+        Ok(())
+    }
+}
+
+pub fn replay(args: &ArgMatches) -> rusd_backup_archive::Result<Replayed> {
     let invalid =
         |text| rusd_backup_archive::ArchiveError::new(rusd_backup_archive::Kind::Settings, text);
     let target = match args.get_one::<String>("to-time") {
@@ -89,16 +119,15 @@ pub fn replay(args: &ArgMatches) -> rusd_backup_archive::Result<rusd_backup_arch
             eprint!("replaying: {}%\r", read.saturating_mul(100) / total.max(1));
         }
     };
-    archive.restore_temporary((target, timeline), &progress)
-}
-
-pub fn warn_if_foreign(restored: &Restored, cluster_id: u64) {
-    let archived = restored.claim.cluster;
-    if archived != cluster_id {
-        eprintln!(
-            "Warning: the backup is of cluster {archived:x}, and this is cluster {cluster_id:x}"
-        );
-    }
+    let restored = archive
+        .restore_temporary((target, timeline), &progress)?
+        .restored;
+    let timelines = archive.outline().timelines.keys();
+    let claims = timelines.filter_map(|it| archive.lines().claim(*it));
+    Ok(Replayed {
+        restored,
+        clusters: claims.map(|it| it.cluster).collect(),
+    })
 }
 
 fn prompt(text: &str) -> Result<()> {

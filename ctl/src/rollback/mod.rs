@@ -17,7 +17,7 @@ mod write;
 
 use crate::cli::Settings;
 use crate::cluster::Cluster;
-use crate::recovery::{self, file_flag, switch};
+use crate::recovery::{self, OTHER_CLUSTER, file_flag, switch};
 use crate::{Result, scan, text};
 use api_servers::Guard;
 use clap::parser::ValueSource;
@@ -54,8 +54,6 @@ pub fn command() -> Command {
             switch("allow-no-slash", "Accept a prefix without a trailing slash"),
             switch("allow-empty", "Accept a prefix that was empty then, and delete its keys"),
             switch(api_servers::OVERRIDE, "Do not check that the tenant's Kubernetes API servers are stopped"),
-            switch("allow-other-cluster", "Accept a file that was saved for another cluster ID")
-                .conflicts_with("PREFIX"),
         ])
         .args(recovery::question_args())
         .group(ArgGroup::new("target").args(["to-time", "to-revision", "finish", "undo"]).required(true))
@@ -113,13 +111,14 @@ fn new_plan(cluster: &mut Cluster, args: &ArgMatches) -> Result<(Report, Guard, 
     let replayed = replayed.transpose().map_err(|error| error.text)?;
     let archived = replayed.as_ref().map(|it| &it.restored);
     let now = scan::current(cluster, &prefix)?;
-    let revision = match archived {
-        Some(restored) => {
+    let revision = match &replayed {
+        Some(replayed) => {
+            let restored = &replayed.restored;
             eprintln!(
                 "replayed timeline {} to {}",
                 restored.claim.timeline, restored.point
             );
-            recovery::warn_if_foreign(restored, now.cluster_id);
+            replayed.check_cluster(args, now.cluster_id)?;
             restored.point.revision
         }
         None => *args
@@ -161,7 +160,7 @@ fn saved_plan(
 ) -> Result<(Report, Guard, Entries)> {
     let now = scan::current(cluster, &file.header.prefix)?;
     let (path, saved, id) = (file.path.display(), file.header.cluster_id, now.cluster_id);
-    if saved != id && !args.get_flag("allow-other-cluster") {
+    if saved != id && !args.get_flag(OTHER_CLUSTER) {
         return Err(format!(
             "{path} is for cluster {saved:x}, and this is cluster {id:x}: \
              check --endpoints, or give --allow-other-cluster"
@@ -200,8 +199,9 @@ fn repeated_flags(settings: &Settings, args: &ArgMatches) -> String {
             flags += &format!(" --{name}={}", shell::word(value));
         }
     }
-    for name in [api_servers::OVERRIDE, "allow-other-cluster"] {
-        if is_given(name) {
+    for name in [api_servers::OVERRIDE, OTHER_CLUSTER] {
+        // A new plan is for this cluster, whichever archive its values are from.
+        if is_given(name) && !(name == OTHER_CLUSTER && args.contains_id("PREFIX")) {
             flags += &format!(" --{name}");
         }
     }

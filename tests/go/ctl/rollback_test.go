@@ -31,6 +31,11 @@ type tenants struct {
 
 func startTenants(t *testing.T, kind h.Options) tenants {
 	needRusdctl(t)
+	return otherTenants(t, kind)
+}
+
+// otherTenants starts a further cluster in a test that has called startTenants.
+func otherTenants(t *testing.T, kind h.Options) tenants {
 	s := h.Need(h.Start(kind))(t)
 	t.Cleanup(s.Close)
 	return tenants{h.Connect(t, s, ""), t, s, t.TempDir()}
@@ -351,6 +356,34 @@ func finishAndUndoPlanOf(t *testing.T, release string) {
 	c.has("/a/changed=old", "/a/deleted=old", "/a/empty=", "/a/equal=same", "/a/leased=ignored")
 	c.run("rollback --yes --allow-other-cluster --undo="+file, 0)
 	c.has(before...)
+}
+
+func TestTheArchiveOfAnotherClusterNeedsItsFlag(t *testing.T) {
+	url := "file://" + t.TempDir()
+	staging, c := startTenants(t, ofRusd("--backup-url="+url)), otherTenants(t, ofRusd("--initial-cluster-token=production"))
+	source := " /a/ --yes --from=" + url + staging.set("/a/staging=1")
+	staging.run("backup now", 0)
+	c.set("/a/production=1")
+	for _, command := range []string{"rollback", "undelete"} {
+		c.run(command+source, 2, "no timeline in that archive", "--allow-other-cluster")
+	}
+	c.has("/a/production=1")
+	c.run("undelete --allow-other-cluster"+source, 0, "Wrote 1 of 1")
+	out := c.run("rollback --allow-other-cluster --save=plan"+source, 0, "1 of 1")
+	c.has("/a/staging=1")
+	if strings.Contains(printedCommand(out, "--undo"), "--allow-other-cluster") {
+		t.Fatalf("the undo would accept any cluster: %s", out)
+	}
+
+	// A restored cluster has a new ID, and a timeline of its own in the archive.
+	staging.server.Close()
+	kind := ofRusd("--backup-url=" + url)
+	kind.Dir = t.TempDir()
+	h.Need(execute(h.RusdutlBin(), "backup", "restore", url, "--initial-cluster-token=heir", "--data-dir="+kind.Dir+"/data"))(t)
+	heir := otherTenants(t, kind)
+	heir.run("backup now", 0)
+	heir.set("/a/staging")
+	heir.run("undelete --timeline=1"+source, 0, "Warning: the backup is of cluster", "Wrote 1 of 1")
 }
 
 func TestUndeleteSkipsReplacedPodsAndRollbackDoesNot(t *testing.T) {
