@@ -2,13 +2,11 @@
 
 use crate::{Result, text};
 use std::fs::File;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
-use tokio::runtime::Runtime;
-use tokio::signal::unix::{SignalKind, signal};
 
-/// Only its owner can read it. An error, SIGINT, SIGTERM and the end of its terminal remove it.
+/// Only its owner can read it. An error, SIGINT, SIGTERM and SIGHUP remove it.
 pub struct PartialFile {
     path: PathBuf,
     file: NamedTempFile,
@@ -24,9 +22,32 @@ fn cannot_write(path: &Path, error: impl std::fmt::Display) -> String {
     format!("cannot write {}: {error}", path.display())
 }
 
+/// A hidden file in the directory of `path`.
+fn beside(path: &Path) -> io::Result<NamedTempFile> {
+    let name = text::printable(&path.to_string_lossy());
+    rusd_command_line::delete_at_signal(
+        Some(format!("Interrupted: {name} was not written.")),
+        || {
+            tempfile::Builder::new()
+                .prefix(".rusdctl-")
+                .suffix(".part")
+                .tempfile_in(directory(path))
+        },
+    )
+}
+
+/// Creates a file with the content that `fill` writes, whole or not at all. It never replaces a file.
+pub fn create_new<T>(path: &Path, fill: impl FnOnce(&mut File) -> io::Result<T>) -> io::Result<T> {
+    let mut file = beside(path)?;
+    let filled = fill(file.as_file_mut())?;
+    file.as_file().sync_all()?;
+    file.persist_noclobber(path)?;
+    File::open(directory(path))?.sync_all()?;
+    Ok(filled)
+}
+
 impl PartialFile {
-    /// The runtime's worker handles the signals.
-    pub fn create(path: &Path, runtime: &Runtime) -> Result<Self> {
+    pub fn create(path: &Path) -> Result<Self> {
         // The rename would replace a device or a link itself.
         if path.symlink_metadata().is_ok_and(|it| !it.is_file()) {
             return Err(cannot_write(
@@ -34,39 +55,7 @@ impl PartialFile {
                 "it exists and is not a regular file: give another path",
             ));
         }
-        let _context = runtime.enter();
-        let listen = |kind| signal(kind).map_err(|error| format!("cannot handle signals: {error}"));
-        let (mut interrupt, mut terminate) = (
-            listen(SignalKind::interrupt())?,
-            listen(SignalKind::terminate())?,
-        );
-        // Under nohup, standard error is no terminal, and SIGHUP stays ignored.
-        let hangup = io::stderr()
-            .is_terminal()
-            .then(|| listen(SignalKind::hangup()));
-        let mut hangup = hangup.transpose()?;
-        let file = tempfile::Builder::new()
-            .prefix(".rusdctl-")
-            .suffix(".part")
-            .tempfile_in(directory(path));
-        let file = file.map_err(|error| cannot_write(path, error.kind()))?;
-        let (partial, name) = (
-            file.path().to_owned(),
-            text::printable(&path.to_string_lossy()),
-        );
-        runtime.spawn(async move {
-            let number = tokio::select! {
-                Some(()) = async { hangup.as_mut()?.recv().await } => 1,
-                _ = interrupt.recv() => 2,
-                _ = terminate.recv() => 15,
-            };
-            // This fails if the file has its name already.
-            if std::fs::remove_file(partial).is_ok() {
-                let _terminal_may_be_gone =
-                    writeln!(io::stderr(), "\nInterrupted: {name} was not written.");
-            }
-            std::process::exit(128 + number);
-        });
+        let file = beside(path).map_err(|error| cannot_write(path, error.kind()))?;
         Ok(Self {
             path: path.into(),
             file,

@@ -133,7 +133,7 @@ pub fn run(args: &ArgMatches) -> Result<String> {
     if is_sole && !is_serializable {
         cluster.run(Client::has_quorum).map_err(advise)?;
     }
-    let mut file = PartialFile::create(path, &cluster.runtime)?;
+    let mut file = PartialFile::create(path)?;
     let version =
         cluster.run(async |client, to| download(client, to, is_serializable, &mut file).await)?;
     if !is_intact(file.file()).map_err(|error| format!("cannot verify the snapshot: {error}"))? {

@@ -25,6 +25,7 @@ const UNSAFE: &[(&str, &str, &str)] = &[
     ("crates/store/src/executor/ring.rs", "unsafe", "submitting to io_uring has no safe form"),
     ("crates/store/src/executor/slots.rs", "unsafe", "registering buffers has no safe form"),
     ("crates/command-line/src/memory.rs", "unsafe", "overwriting the arguments of the process has no safe form"),
+    ("crates/command-line/src/signals.rs", "unsafe", "reading the action of a signal has no safe form"),
     ("crates/command-line/src/lib.rs", "unsafe", "only a process without other threads may overwrite its arguments"),
     ("src/main.rs", "unsafe", "it hides the secrets in its arguments before it starts a thread"),
     ("ctl/src/main.rs", "unsafe", "it hides the secrets in its arguments before it starts a thread"),

@@ -74,7 +74,7 @@ const ROOMS: &[Room] = &[
     Room {
         name: "rusd-command-line",
         ours: &[],
-        foreign: &[],
+        foreign: &["libc", "signal-hook"],
         ours_for_tests: &[],
     },
     Room {

@@ -1,4 +1,5 @@
 //! Keeps the secrets in a program's arguments from other users of the host, and reads the files that they name.
+//! It also deletes the temporary files of a tool that a signal ends.
 //!
 //! `ps` reads the arguments from the memory of the process. [`hide_secrets`] overwrites the secrets there, and so also
 //! in `std::env::args`. Programs therefore read their arguments with [`original`].
@@ -7,8 +8,10 @@
 
 mod files;
 mod memory;
+mod signals;
 
 pub use files::FileKind;
+pub use signals::{delete_at_signal, is_hangup_ignored};
 
 use std::ffi::OsString;
 use std::ops::Range;

@@ -107,7 +107,9 @@ fn note(line: &str) {
 
 /// The signals that end a step of the run. The first one starts the cleanup, and the second one abandons it.
 struct Signals {
-    streams: [Signal; 3],
+    /// None under `nohup`.
+    hangup: Option<Signal>,
+    streams: [Signal; 2],
     /// The exit status after a signal.
     status: Option<u8>,
 }
@@ -115,12 +117,14 @@ struct Signals {
 impl Signals {
     fn new() -> Result<Self> {
         let listen = |kind| signal(kind).map_err(|error| format!("cannot handle signals: {error}"));
+        let hangup =
+            (!rusd_command_line::is_hangup_ignored()).then(|| listen(SignalKind::hangup()));
         let streams = [
-            listen(SignalKind::hangup())?,
             listen(SignalKind::interrupt())?,
             listen(SignalKind::terminate())?,
         ];
         Ok(Self {
+            hangup: hangup.transpose()?,
             streams,
             status: None,
         })
@@ -130,7 +134,7 @@ impl Signals {
     async fn finish<T>(&mut self, step: impl Future<Output = Result<T>>) -> Result<T> {
         let mut step = std::pin::pin!(step);
         loop {
-            let [_, interrupt, terminate] = &mut self.streams;
+            let [interrupt, terminate] = &mut self.streams;
             let number: u8 = tokio::select! {
                 outcome = &mut step => return outcome,
                 _ = interrupt.recv() => 2,
@@ -143,10 +147,10 @@ impl Signals {
     }
 
     async fn interrupt<T>(&mut self, step: impl Future<Output = Result<T>>) -> Result<T> {
-        let [hangup, interrupt, terminate] = &mut self.streams;
+        let (hangup, [interrupt, terminate]) = (&mut self.hangup, &mut self.streams);
         let number: u8 = tokio::select! {
             outcome = step => return outcome,
-            _ = hangup.recv() => 1,
+            Some(()) = async { hangup.as_mut()?.recv().await } => 1,
             _ = interrupt.recv() => 2,
             _ = terminate.recv() => 15,
         };

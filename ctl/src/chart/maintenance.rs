@@ -8,6 +8,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
@@ -79,17 +80,18 @@ pub(super) fn read(path: &str) -> Result<()> {
 }
 
 pub(super) fn write(path: &str) -> Result<String> {
-    let mut file = File::create_new(path)
-        .map_err(|error| format!("cannot create {path}: {error}: choose another path"))?;
-    let copied = io::copy(&mut io::stdin().lock(), &mut file)
-        .and_then(|bytes| file.sync_all().map(|()| bytes));
-    match copied {
-        Ok(0) => Err(format!(
-            "standard input is empty, and so is {path}: give -i to kubectl exec, and a new path"
-        )),
-        Ok(bytes) => Ok(format!("Wrote {bytes} bytes to {path}.\n")),
-        Err(error) => Err(format!(
-            "{path} is incomplete: {error}: check the free space of its volume"
-        )),
+    if Path::new(path).symlink_metadata().is_ok() {
+        return Err(format!(
+            "cannot create {path}: it exists: choose another path"
+        ));
     }
+    let copy = |file: &mut File| match io::copy(&mut io::stdin().lock(), file) {
+        Ok(0) => Err(io::Error::other(
+            "standard input is empty: give -i to kubectl exec",
+        )),
+        copied => copied,
+    };
+    let bytes = crate::partial_file::create_new(Path::new(path), copy)
+        .map_err(|error| format!("cannot create {path}: {error}"))?;
+    Ok(format!("Wrote {bytes} bytes to {path}.\n"))
 }

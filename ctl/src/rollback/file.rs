@@ -1,12 +1,11 @@
 //! The plan file: all that is needed to write, compare and undo a rollback. `docs/dev/formats.md` has its layout.
 
-use crate::Result;
+use crate::{Result, partial_file};
 use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN, digest};
 use bytes::Bytes;
 use prost::Message;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Take, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 const MAGIC: &[u8; 16] = b"rusd rollback 1\n";
@@ -140,21 +139,13 @@ impl Draft {
             file,
             checksum,
         } = self;
-        let copy = || {
+        let copy = |named: &mut File| {
             let mut draft = file.into_inner()?;
             draft.rewind()?;
-            let mut named = File::options()
-                .write(true)
-                .create_new(true)
-                .mode(0o600)
-                .open(&path)?;
-            io::copy(&mut draft, &mut named)
-                .and_then(|_| named.write_all(checksum.finish().as_ref()))
-                .and_then(|()| named.sync_all())
-                .and_then(|()| File::open(directory(&path))?.sync_all())
-                .inspect_err(|_| drop(std::fs::remove_file(&path)))
+            io::copy(&mut draft, named)?;
+            named.write_all(checksum.finish().as_ref())
         };
-        copy().map_err(|it| cannot_save(&path, it))?;
+        partial_file::create_new(&path, copy).map_err(|it| cannot_save(&path, it))?;
         PlanFile::open(&path)
     }
 }

@@ -36,9 +36,7 @@ pub fn run(args: &ArgMatches) -> Result<()> {
     let path = args
         .get_one::<PathBuf>("output")
         .filter(|it| it.as_os_str() != "-");
-    let mut target = path
-        .map(|it| PartialFile::create(it, &cluster.runtime))
-        .transpose()?;
+    let mut target = path.map(|it| PartialFile::create(it)).transpose()?;
     let mut flush = |out: &mut Output| match &mut target {
         Some(file) => file.write(&out.buffer).map(|()| out.buffer.clear()),
         None => out.flush().map_err(|error| match error == CLOSED {

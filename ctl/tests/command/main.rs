@@ -161,6 +161,26 @@ fn a_usage_error_quotes_no_secret() {
 }
 
 #[test]
+fn chart_write_creates_a_whole_file_or_none() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("file");
+    let write = |input: &str| {
+        let mut command = Command::new("sh");
+        command.args(["-c", r#"printf %s "$2" | "$0" chart write "$1""#]);
+        command
+            .arg(env!("CARGO_BIN_EXE_rusdctl"))
+            .arg(&path)
+            .arg(input);
+        let status = command.output().unwrap().status.code();
+        (status, dir.path().read_dir().unwrap().count())
+    };
+    assert_eq!(write(""), (Some(2), 0));
+    assert_eq!(write("first"), (Some(0), 1));
+    assert_eq!(write("second"), (Some(2), 1));
+    assert_eq!(std::fs::read_to_string(&path).unwrap(), "first");
+}
+
+#[test]
 fn ps_shows_no_password() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();

@@ -220,7 +220,8 @@ impl SnapshotFile {
     /// Creates the file, whole or not at all, and prints the result.
     pub fn save(&self, args: Args<'_>, machine: &StateMachine) -> Result {
         let (path, dir, keys) = (&self.0, self.dir(), machine.sizes().keys);
-        let mut file = tempfile::NamedTempFile::with_prefix_in("rusdutl-", dir).map_err(at(dir))?;
+        let create = || tempfile::NamedTempFile::with_prefix_in("rusdutl-", dir);
+        let mut file = rusd_command_line::delete_at_signal(None, create).map_err(at(dir))?;
         let rewritten_bytes = write_snapshot(machine, args.optional("target-version"), &mut file)?;
         file.as_file().sync_all().map_err(at(path))?;
         let file = file.persist_noclobber(path).map_err(at(path))?;

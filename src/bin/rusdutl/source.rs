@@ -175,7 +175,8 @@ pub fn open_wal(dir: &Path) -> Result<Vec<(String, File)>> {
 }
 
 fn scratch_dir(below: &Path) -> Result<TempDir> {
-    Ok(TempDir::with_prefix_in("rusdutl-", below).map_err(at(below))?)
+    let create = || TempDir::with_prefix_in("rusdutl-", below);
+    Ok(rusd_command_line::delete_at_signal(None, create).map_err(at(below))?)
 }
 
 /// A snapshot, or the backend and the WAL of etcd.

@@ -429,21 +429,46 @@ func TestAFailedSnapshotSaveLeavesTheOldFileAndNoOther(t *testing.T) {
 	c := tenants{h.Contents{Ctx: t.Context()}, t, &h.Server{Addr: listener.Addr().String()}, t.TempDir()}
 	path := filepath.Join(c.dir, "s.db")
 	h.Check(t, os.WriteFile(path, []byte("old"), 0o600))
-	const save = `exec "$0" snapshot save s.db --serializable`
+	const save = `exec env --default-signal=HUP "$0" snapshot save s.db --serializable`
 	faults := map[string]func(j *job, end chan struct{}){
-		"1 damage":        func(j *job, end chan struct{}) { close(end); j.ends(2, "wrong checksum") },
-		"2 a full disk":   func(j *job, _ chan struct{}) { j.ends(2, "cannot write s.db: File too large") },
-		"3 Ctrl-C":        func(j *job, _ chan struct{}) { j.cmd.Process.Signal(os.Interrupt); j.ends(130, "s.db was not written") },
-		"4 a lost member": func(j *job, _ chan struct{}) { server.Stop(); j.ends(2, "No snapshot was saved") },
+		"1 damage":      func(j *job, end chan struct{}) { close(end); j.ends(2, "wrong checksum") },
+		"2 a full disk": func(j *job, _ chan struct{}) { j.ends(2, "cannot write s.db: File too large") },
+		"3 Ctrl-C":      func(j *job, _ chan struct{}) { j.cmd.Process.Signal(os.Interrupt); j.ends(130, "s.db was not written") },
+		"4 a hangup": func(j *job, _ chan struct{}) {
+			j.cmd.Process.Signal(syscall.SIGHUP)
+			j.ends(129, "s.db was not written")
+		},
+		"5 under nohup": func(j *job, end chan struct{}) {
+			j.cmd.Process.Signal(syscall.SIGHUP)
+			close(end)
+			j.ends(2, "wrong checksum")
+		},
+		"6 a lost member": func(j *job, _ chan struct{}) { server.Stop(); j.ends(2, "No snapshot was saved") },
 	}
 	for _, name := range slices.Sorted(maps.Keys(faults)) {
 		line := save
 		if strings.HasSuffix(name, "disk") {
 			line = "trap '' XFSZ; ulimit -f 1; " + save
+		} else if strings.HasSuffix(name, "nohup") {
+			line = strings.Replace(save, "--default-signal", "--ignore-signal", 1)
 		}
 		j := c.start(h.RusdctlBin(), line)
 		faults[name](j, <-member.sent)
 		c.hasFiles("s.db")
 		same(t, name, string(h.Must(os.ReadFile(path))), "old")
 	}
+}
+
+func TestAHangupLeavesNoScratchDirectoryOfRusdutl(t *testing.T) {
+	c := startTenants(t, ofRusd())
+	c.run("snapshot save s.db", 0)
+	// Standard output is full, so the export waits at its report, before it deletes its scratch directory.
+	const fill = "dd if=/dev/zero of=/dev/stdout oflag=nonblock bs=4096 2>/dev/null; "
+	j := c.start(h.RusdutlBin(), fill+`exec env --default-signal=HUP "$0" snapshot export s.db copy.db`)
+	h.Check(t, h.Until(h.Patience, func() error { _, err := os.Stat(filepath.Join(c.dir, "copy.db")); return err }))
+	same(t, "scratch directories", fmt.Sprint(len(h.Must(filepath.Glob(c.dir+"/rusdutl-*/*"))) > 0), "true")
+	h.Check(t, j.cmd.Process.Signal(syscall.SIGHUP))
+	j.cmd.Wait()
+	same(t, "the exit status", fmt.Sprint(j.cmd.ProcessState.ExitCode()), "129")
+	c.hasFiles("copy.db", "s.db")
 }
