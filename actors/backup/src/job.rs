@@ -5,7 +5,8 @@ use crate::relation::Relation;
 use rusd_backup_archive::plan::{Plan, Policy};
 use rusd_backup_archive::segment::Mark;
 use rusd_backup_archive::{
-    ArchiveError, Base, Claim, Inventory, Lines, LogObject, Note, Piece, Remark, Result, Sweep, Tip,
+    ArchiveError, Base, Claim, Inventory, Lines, LogObject, Note, OtherLine, Piece, Remark, Result,
+    Sweep, Tip,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -194,6 +195,7 @@ pub(crate) struct Overview {
     pub lines: Arc<Lines>,
     /// The number of lines beside the member's.
     pub forks: usize,
+    pub other_line: Option<OtherLine>,
     /// Whether another cluster takes the member's timeline to have ended.
     pub is_replaced: bool,
     /// Whether the member has had an archive at any URL.

@@ -2,7 +2,7 @@
 
 use crate::core::{Health, Options, Status};
 use prometheus::{Gauge, IntCounter, IntGauge, IntGaugeVec};
-use rusd_backup_archive::Kind;
+use rusd_backup_archive::{Kind, OtherLine};
 use rusd_messages::metrics::{counter, float_gauge, gauge, gauges};
 use std::sync::LazyLock;
 
@@ -40,6 +40,7 @@ struct Trust {
     unproven: Gauge,
     proof_failed: IntGauge,
     forks: IntGauge,
+    other_line: IntGaugeVec,
 }
 
 static TRUST: LazyLock<Trust> = LazyLock::new(|| Trust {
@@ -50,6 +51,11 @@ static TRUST: LazyLock<Trust> = LazyLock::new(|| Trust {
     forks: gauge(
         "rusd_backup_forks",
         "The number of lines of history in the archive beside this cluster's.",
+    ),
+    other_line: gauges(
+        "rusd_backup_other_line_in_use",
+        "For one other line of the archive: 1 while another cluster uploads to it, and otherwise 0.",
+        &["timeline", "cluster_id"],
     ),
     encrypted: gauge(
         "rusd_backup_encrypted",
@@ -128,6 +134,7 @@ static METRICS: LazyLock<Metrics> = LazyLock::new(|| Metrics {
 /// Publishes the core's status.
 pub(crate) struct Report {
     published: Status,
+    other_line: Option<OtherLine>,
 }
 
 impl Report {
@@ -138,6 +145,7 @@ impl Report {
         set_failure(None);
         Self {
             published: Status::default(),
+            other_line: None,
         }
     }
 
@@ -145,6 +153,14 @@ impl Report {
         let (metrics, before) = (&*METRICS, std::mem::replace(&mut self.published, status));
         let (trust, (proof_ms, took_ms)) = (&*TRUST, health.proof.unwrap_or_default());
         trust.clock_wrong.set(health.is_clock_wrong.into());
+        if std::mem::replace(&mut self.other_line, health.other_line) != health.other_line {
+            trust.other_line.reset();
+            if let Some(line) = health.other_line {
+                let labels = [line.timeline.to_string(), format!("{:x}", line.cluster)];
+                let gauge = trust.other_line.with_label_values(&labels);
+                gauge.set(line.is_shared.into());
+            }
+        }
         trust.forks.set(health.forks as i64);
         trust.encrypted.set(health.is_encrypted.into());
         trust.proof_time.set(seconds(proof_ms));

@@ -1,7 +1,7 @@
 //! A listing as timelines, and the windows in which they are restorable.
 
 use crate::names::Named;
-use crate::{ArchiveError, Base, Kind, Listed, LogObject, Point, Result, Tip, time};
+use crate::{ArchiveError, Base, Kind, Listed, LogObject, Point, Result, Shape, Tip, time};
 use std::collections::BTreeMap;
 
 /// The objects of an archive. Names that rusd does not write are left out, and so are never deleted.
@@ -18,6 +18,8 @@ pub struct Catalog {
 pub struct Timeline {
     /// When its claim was written, by the store's clock. None if it is missing.
     pub claimed_ms: Option<u64>,
+    /// When a cluster last uploaded to it, by the store's clock. None if it has no object.
+    pub(crate) uploaded_ms: Option<u64>,
     /// In the order of their points.
     pub bases: Vec<Base>,
     /// In the order of their first entries.
@@ -181,13 +183,21 @@ impl Catalog {
 
     /// The caller sorts the timeline afterwards.
     pub(crate) fn add(&mut self, named: Named, stored_ms: u64) {
-        let timelines = &mut self.timelines;
-        match named {
-            Named::Claim(number) => {
-                timelines.entry(number).or_default().claimed_ms = Some(stored_ms)
+        let (number, uploaded_ms) = match named {
+            Named::Claim(number) => (number, stored_ms),
+            Named::Base(it) => (it.timeline, stored_ms),
+            // A later timeline's cluster and a removal write packs too, long after their entries were uploaded.
+            Named::Log(it) if it.shape == Shape::Pack => {
+                (it.timeline, stored_ms.min(it.tip.point.time_ms))
             }
-            Named::Base(it) => timelines.entry(it.timeline).or_default().bases.push(it),
-            Named::Log(it) => timelines.entry(it.timeline).or_default().logs.push(it),
+            Named::Log(it) => (it.timeline, stored_ms),
+        };
+        let timeline = self.timelines.entry(number).or_default();
+        timeline.uploaded_ms = timeline.uploaded_ms.max(Some(uploaded_ms));
+        match named {
+            Named::Claim(_) => timeline.claimed_ms = Some(stored_ms),
+            Named::Base(it) => timeline.bases.push(it),
+            Named::Log(it) => timeline.logs.push(it),
         }
         self.stored_ms = self.stored_ms.max(stored_ms);
     }
@@ -244,6 +254,7 @@ impl Catalog {
     pub fn timeline(&self, number: u32) -> &Timeline {
         static EMPTY: Timeline = Timeline {
             claimed_ms: None,
+            uploaded_ms: None,
             bases: Vec::new(),
             logs: Vec::new(),
         };

@@ -15,6 +15,7 @@
 //!                      "follows": [index, time] } ],   it has ended, unless it has a later object
 //!         "retention_ms": u64 },                       of the member; null: for ever
 //!       u32 ],             CRC-32C of that object, as compact JSON
+//!     "interval_ms": u64,  the member's upload interval; 2.0.0 neither writes nor reads it
 //!     "crc": u32 }         CRC-32C of the fields from timeline to start, as a compact JSON object; may be absent
 //! ```
 
@@ -58,6 +59,8 @@ struct Checked {
     crc: Option<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     descent: Option<(Descent, Option<u32>)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    interval_ms: Option<u64>,
 }
 
 fn crc_of(value: &impl Serialize) -> Option<u32> {
@@ -90,6 +93,7 @@ impl Claim {
     }
 
     fn encode_with(&self, descent: Option<&Descent>) -> Result<Vec<u8>> {
+        let interval_ms = descent.and_then(|it| it.interval_ms);
         let (claim, crc, descent) = (
             *self,
             self.crc(),
@@ -101,6 +105,7 @@ impl Claim {
                 claim,
                 crc,
                 descent,
+                interval_ms,
             },
         );
         serde_json::to_vec(&Versioned { format, rest }).map_err(ArchiveError::local)
@@ -162,6 +167,7 @@ impl Claim {
             claim,
             crc,
             descent,
+            interval_ms,
         } = serde_json::from_slice(json).map_err(damaged)?;
         if crc.is_some() && crc != claim.crc()
             || descent.as_ref().is_some_and(|it| it.1 != crc_of(&it.0))
@@ -173,6 +179,10 @@ impl Claim {
         if claim.timeline != timeline || !is_possible {
             return Err(ArchiveError::damaged(name, "its numbers are wrong").and(remedy));
         }
-        Ok((claim, descent.map(|it| it.0)))
+        let descent = descent.map(|(mut descent, _)| {
+            descent.interval_ms = interval_ms;
+            descent
+        });
+        Ok((claim, descent))
     }
 }

@@ -15,7 +15,7 @@
 //!   dating     whether the state at a time is known                 scratch  temporary space
 //!   lines      how timelines descend from each other                intent   keeps a timeline to one log
 //!   provenance what a member stores about its timelines             removal  an operator removes a line
-//!   listing    lists only the parts that a task needs
+//!   listing    lists only the parts that a task needs               liveness whether a cluster still uploads
 //! ```
 //!
 //! Every call blocks. None may be made inside an async runtime.
@@ -33,6 +33,7 @@ mod intent;
 mod inventory;
 mod lines;
 mod listing;
+mod liveness;
 mod location;
 mod names;
 mod notes;
@@ -58,6 +59,7 @@ pub use intent::Intent;
 pub use inventory::Inventory;
 pub use lines::{Descent, Lines};
 pub use listing::{Lister, Sweep};
+pub use liveness::{OtherLine, silence_ms};
 pub use location::Location;
 pub(crate) use names::log_name_prefix;
 pub use names::{Anchor, Base, LogObject, Point, Shape, Tip};

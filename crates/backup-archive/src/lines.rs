@@ -28,14 +28,19 @@ pub struct Descent {
     links: Vec<Link>,
     /// That of the member which made the claim.
     retention_ms: Option<u64>,
+    /// The upload interval of that member. The claim stores it beside the descent, whose checksum 2.0.0 computes
+    /// from the fields that it knows.
+    #[serde(skip)]
+    pub(crate) interval_ms: Option<u64>,
 }
 
 impl Descent {
-    /// No links, for a cluster with this retention. None: for ever.
-    pub fn new(retention_ms: Option<u64>) -> Self {
+    /// No links, for a cluster with this retention and upload interval. A retention of None is for ever.
+    pub fn new(retention_ms: Option<u64>, interval_ms: Option<u64>) -> Self {
         Self {
             links: Vec::new(),
             retention_ms,
+            interval_ms,
         }
     }
 
@@ -136,6 +141,11 @@ impl Lines {
         Some(self.descent(timeline)?.retention_ms.unwrap_or(u64::MAX))
     }
 
+    /// The upload interval with which a timeline was claimed, if that is known.
+    pub fn interval_ms(&self, timeline: u32) -> Option<u64> {
+        self.descent(timeline)?.interval_ms
+    }
+
     /// Whether a timeline is known to have been claimed without `--take-over`.
     pub fn is_automatic(&self, timeline: u32) -> bool {
         let descent = self.descent(timeline);
@@ -228,13 +238,15 @@ impl Lines {
         with_data().filter(is_open).collect()
     }
 
+    /// The open timelines of the lines beside that of `own`.
+    pub(crate) fn others(&self, catalog: &Catalog, own: u32) -> impl Iterator<Item = u32> {
+        let open = self.open(catalog).into_iter();
+        open.filter(move |it| *it != own && !self.follows(catalog, own, *it))
+    }
+
     /// The number of lines beside that of `own`. A later claim without data counts, because it stops a restore too.
     pub fn forks(&self, catalog: &Catalog, own: u32) -> usize {
-        let others = self
-            .open(catalog)
-            .into_iter()
-            .filter(|it| *it != own && !self.follows(catalog, own, *it));
-        others.count().max(usize::from(
+        self.others(catalog, own).count().max(usize::from(
             catalog.timelines.keys().next_back() > Some(&own),
         ))
     }
@@ -246,6 +258,7 @@ impl Lines {
             let Descent {
                 links,
                 retention_ms,
+                ..
             } = descent.as_ref()?;
             let is_shared = |it: &Link| {
                 it.contains > 0

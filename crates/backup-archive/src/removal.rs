@@ -4,7 +4,7 @@ use crate::listing::Pages;
 use crate::names::Named;
 use crate::{
     ArchiveError, Catalog, Claim, Identities, Intent, Kind, Lines, Listed, Lister, LogObject, Note,
-    Objects, Remark, Result, Shape, Timeline, Window, intent, segment,
+    Objects, Remark, Result, Shape, Timeline, Window, intent, segment, time,
 };
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -32,6 +32,8 @@ pub struct Removal {
     /// The timelines that are open afterwards.
     pub open: Vec<u32>,
     timeline: u32,
+    /// For how much longer the timeline counts as live.
+    live_for_ms: Option<u64>,
     /// The last entry that stays, if any does.
     shared: Option<u64>,
     /// The last entry of its log.
@@ -167,6 +169,8 @@ impl Removal {
     pub fn plan(store: &dyn Objects, keys: &Identities, timeline: u32) -> Result<Self> {
         let mut lister = Lister::new(store);
         let mut inventory = lister.outline(&BTreeMap::new())?;
+        // A long listing must not make the uploads at its start look old.
+        let now_ms = store.clock().unwrap_or_else(time::now_ms);
         lister.add_all(&mut inventory)?;
         let before = inventory.catalog;
         let lines = Lines::read(store, &before, &Lines::default())?;
@@ -188,6 +192,7 @@ impl Removal {
             kept: Vec::new(),
             open: Vec::new(),
             timeline,
+            live_for_ms: lines.live_for_ms(&before, timeline, now_ms),
             shared,
             tip: tip.map_or(0, |it| it.point.index),
             followed: lines.followed(&before, timeline),
@@ -214,6 +219,21 @@ impl Removal {
             first.start = first.start.max(last.end);
         }
         Ok(plan)
+    }
+
+    /// Fails if a cluster may still upload to the timeline. That cluster would lose its backup.
+    pub fn check_not_live(&self) -> Result<()> {
+        let Some(left_ms) = self.live_for_ms else {
+            return Ok(());
+        };
+        let text = format!(
+            "nothing was deleted, because timeline {} is live: a cluster has just uploaded to it. Check the number. If \
+             that cluster's backup should go, stop the cluster or give it another --backup-url. Without a further \
+             upload, the timeline can be removed in {} s",
+            self.timeline,
+            left_ms / 1_000 + 1
+        );
+        Err(ArchiveError::new(Kind::Target, text))
     }
 
     /// Whether an object of the timeline goes.

@@ -339,8 +339,12 @@ fn remove(args: Args<'_>, store: &Store) -> Result {
             size(bytes)
         )?;
     }
+    removal.check_not_live()?;
     if !args.is_set("yes") {
-        return Err("nothing was deleted: stop any cluster that uploads to this timeline, and repeat with --yes".into());
+        return Err(
+            "nothing was deleted: if no stopped cluster needs this timeline, repeat with --yes"
+                .into(),
+        );
     }
     Ok(with_progress("deleting", Some(bytes), |progress| {
         removal.perform(store, progress)

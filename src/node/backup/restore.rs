@@ -208,7 +208,9 @@ fn source(
 /// The new timeline follows only the one that was restored. Any other line stays open.
 fn descent(config: &Config, archive: &Archive<'_>, source: u32, through: u64) -> Descent {
     let retention = config.backup.as_ref().and_then(|it| it.retention);
-    let mut descent = Descent::new(retention.map(crate::node::millis));
+    let interval = config.backup.as_ref().map(|it| it.interval);
+    let [retention_ms, interval_ms] = [retention, interval].map(|it| it.map(crate::node::millis));
+    let mut descent = Descent::new(retention_ms, interval_ms);
     descent.inherit(archive.lines(), archive.outline(), source, through);
     descent
 }

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	h "rusd/tests/harness"
 )
@@ -28,7 +29,21 @@ func TestBothSidesReportAForkUntilOneLineIsRemoved(t *testing.T) {
 	production.backUp(t, 0, "timeline 2")
 	staging.awaitFinding(t, "needs --timeline 1")
 	production.awaitFinding(t, "needs --timeline 2")
+	staging.awaitFinding(t, "a second cluster uploads to it: timeline 2 of cluster")
+	production.awaitFinding(t, "a second cluster uploads to it: timeline 1 of cluster")
 	staging.Kill()
+
+	// The store's times are set, so that no pause of this test can change the verdict.
+	storedAt := func(moment time.Time) {
+		timeline := strings.TrimPrefix(url, "file://") + "/00000001/"
+		for _, path := range append(h.Must(filepath.Glob(timeline+"*/*")), timeline+"timeline.json") {
+			h.Check(t, os.Chtimes(path, moment, moment))
+		}
+	}
+	storedAt(time.Now().Add(time.Hour))
+	refused(t, "timeline 1 is live", "backup", "remove", url, "--timeline=1", "--yes")
+	storedAt(time.Now().Add(-time.Hour))
+	production.awaitFinding(t, "it has timeline 1 of cluster")
 
 	refused(t, "the archive has forked", "backup", "get", url, "k")
 	refused(t, "nothing was deleted", "backup", "remove", url, "--timeline=1")

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -116,7 +117,7 @@ func (w *world) isLineOfClone(line int) bool {
 	return r.ok() && strings.Contains(r.stdout, stagingKey)
 }
 
-// removeOtherLines follows doctor's advice on a fork. The clone may also have added entries to the timeline before its own.
+// removeOtherLines follows the manual on a fork. The clone may also have added entries to the timeline before its own.
 func (w *world) removeOtherLines(own int) {
 	for range 4 {
 		others := slices.DeleteFunc(w.lines(), func(line int) bool { return line == own })
@@ -125,7 +126,7 @@ func (w *world) removeOtherLines(own int) {
 		}
 		line := slices.Max(others)
 		if err := eventually(notice, func() error {
-			if advice := w.doctor().about(concernsBackup); !strings.Contains(advice, "rusdutl backup remove") {
+			if advice := w.doctor().about(concernsBackup); !strings.Contains(advice, "archive has forked") {
 				return fmt.Errorf("doctor: %q", advice)
 			}
 			return nil
@@ -133,7 +134,17 @@ func (w *world) removeOtherLines(own int) {
 			w.report(3, "a fork is not reported", "%v", err)
 		}
 		w.logf("remedy: remove timeline %d", line)
-		if r := w.run(w.backupTool("remove", w.archive.url, fmt.Sprint("--timeline=", line), "--yes")); !r.ok() {
+		// The line of a stopped clone stays live for 125 upload intervals.
+		var r result
+		eventually(3*time.Minute, func() error {
+			r = w.run(w.backupTool("remove", w.archive.url, fmt.Sprint("--timeline=", line), "--yes"))
+			if strings.Contains(r.stderr, "is live") {
+				time.Sleep(time.Second)
+				return errors.New(r.stderr)
+			}
+			return nil
+		})
+		if !r.ok() {
 			w.abort(6, "the line of a clone cannot be removed", "%s", r)
 		}
 	}

@@ -1,6 +1,7 @@
 //! What the member reports about its backup, beyond [`Status`](super::Status).
 
 use super::Core;
+use rusd_backup_archive::OtherLine;
 
 /// See the module.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -21,6 +22,8 @@ pub struct Health {
     pub has_proof_failed: bool,
     /// The number of lines in the archive beside this cluster's.
     pub forks: usize,
+    /// The one of those lines that matters most to the operator.
+    pub other_line: Option<OtherLine>,
 }
 
 impl Core {
@@ -38,6 +41,7 @@ impl Core {
                 (self.now_ms - changed_ms).max(time_ms.saturating_sub(newest_ms))
             }),
             forks: self.overview.forks,
+            other_line: self.overview.other_line,
             is_clock_wrong: self.clock.is_wrong(),
             is_encrypted: self.overview.is_encrypted,
             proof: head.and(self.news.proof),

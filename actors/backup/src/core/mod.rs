@@ -36,6 +36,7 @@ mod uploads;
 pub(crate) use clock::Belief;
 pub use clock::Reading;
 pub use health::Health;
+pub use rusd_backup_archive::silence_ms;
 pub use sampling::Surroundings;
 
 use crate::job::{Head, Job, News, Outcome, Overview, Task};
@@ -390,7 +391,7 @@ fn heartbeat_ms(interval_ms: u64) -> u64 {
         .min(HEARTBEAT_MS_MAX)
 }
 
-/// A running cluster with this upload interval changes its archive within this time, even if it is idle.
-pub fn silence_ms(interval_ms: u64) -> u64 {
-    2 * heartbeat_ms(interval_ms) + interval_ms.min(PACE_MS_MAX) * SURVEY_INTERVALS
-}
+// Others take a timeline for abandoned after this silence. It must cover two heartbeats and a takeover by a follower.
+const _: () = assert!(silence_ms(1) >= 2 * HEARTBEAT_INTERVALS + SURVEY_INTERVALS);
+const _: () =
+    assert!(silence_ms(u64::MAX) >= 2 * HEARTBEAT_MS_MAX + PACE_MS_MAX * SURVEY_INTERVALS);

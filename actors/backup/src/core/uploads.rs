@@ -13,7 +13,7 @@ impl Core {
         if self.now_ms < self.upload_due_ms && !self.is_stopping {
             return self.show_life(timeline, tip);
         }
-        let is_silent = self.now_ms >= self.changed_ms + self.heartbeat_ms();
+        let is_silent = self.now_ms >= self.changed_ms + self.promised_heartbeat_ms(timeline);
         let State::Uploading(uploader) = &mut self.state else {
             return;
         };
@@ -37,11 +37,18 @@ impl Core {
         self.upload_due_ms = self.now_ms + self.intervals_ms(1);
     }
 
+    /// Others judge whether a timeline is live by the interval in its claim. So a member with a longer interval keeps
+    /// to the heartbeat of that one.
+    fn promised_heartbeat_ms(&self, timeline: u32) -> u64 {
+        let claimed_ms = self.overview.lines.interval_ms(timeline);
+        super::heartbeat_ms(claimed_ms.unwrap_or(u64::MAX)).min(self.heartbeat_ms())
+    }
+
     /// Between two uploads that are far apart, tells an unattended restore that this cluster still runs.
     fn show_life(&mut self, timeline: u32, mut tip: Tip) {
-        let is_needed = self.intervals_ms(1) > self.heartbeat_ms()
+        let is_needed = self.intervals_ms(1) > self.promised_heartbeat_ms(timeline)
             && self.sample.leader.is_some()
-            && self.now_ms >= self.changed_ms + self.heartbeat_ms();
+            && self.now_ms >= self.changed_ms + self.promised_heartbeat_ms(timeline);
         let next_ms = self.now_ms + self.paces_ms(SURVEY_INTERVALS);
         if let State::Uploading(uploader) = &mut self.state
             && is_needed

@@ -107,7 +107,10 @@ impl Worker<'_> {
         }
         let lines = Lines::read(self.objects, &catalog, &job.lines)?;
         let (mut descent, open, provenance) = (
-            Descent::new(job.config.policy.retention_ms),
+            Descent::new(
+                job.config.policy.retention_ms,
+                Some(job.config.policy.interval_ms),
+            ),
             lines.open(&catalog),
             self.member.provenance(),
         );

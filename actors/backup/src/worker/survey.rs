@@ -190,11 +190,15 @@ impl Worker<'_> {
         } else {
             0
         };
+        // Without the store's clock, the newest object tells the time: this cluster uploads too.
+        let now_ms = (forks > 0).then(|| self.objects.clock().unwrap_or(catalog.stored_ms));
+        let other_line = now_ms.and_then(|it| lines.other_line(catalog, number, it));
         let own = inventory.only(|it| it == number || lines.is_past_of(catalog, number, it));
         let overview = Some(Overview {
             ends: Arc::new(inventory.ends()),
             last_timeline,
             forks,
+            other_line,
             is_replaced: is_own && timeline.has_data() && !open.contains(&number),
             had_archive: !self.member.provenance().archives().is_empty(),
             is_encrypted: inventory.only(|it| it <= number).is_encrypted(),

@@ -6,7 +6,7 @@ use age::pq::Identity;
 use age::secrecy::ExposeSecret;
 use rusd_backup_archive::segment::{Entry, write_idle};
 use rusd_backup_archive::{
-    Archive, Claim, Identities, KeyRange, LogObject, Objects, Recipients, Shape, Target,
+    Archive, Claim, Identities, KeyRange, Lines, LogObject, Objects, Recipients, Shape, Target,
 };
 use rusd_model::request;
 use rusd_proto::etcdserverpb as pb;
@@ -315,6 +315,23 @@ fn a_replay_deletes_in_bulk_and_its_history_has_each_deleted_key() {
         .map(|it| (it.revision, it.key.to_vec(), it.kv.is_none()))
         .collect();
     assert_eq!((found.len(), found), (23, expected));
+}
+
+#[test]
+fn a_stored_claim_with_an_interval_is_read() {
+    let store = Store::new(0);
+    let claim = r#"{"format":1,"timeline":1,"id":3992259397231403192,"cluster":14841639068965178418,
+        "member":10276657743932975437,"is_restored":false,
+        "start":{"point":{"index":1,"time_ms":1799544128000,"revision":1},"anchor":{"index":0,"request":0}},
+        "crc":2999574836,"descent":[{"links":[],"retention_ms":604800000},193357849],"interval_ms":100}"#;
+    store
+        .create("00000001/timeline.json", claim.into())
+        .unwrap();
+    let lines = Lines::read(&store, &store.catalog(), &Lines::default()).unwrap();
+    assert_eq!(
+        (lines.interval_ms(1), lines.retention_ms(1)),
+        (Some(100), Some(604_800_000))
+    );
 }
 
 #[test]

@@ -6,7 +6,9 @@ use crate::scenarios::{failure, started, timelines};
 use crate::store::Store;
 use age::secrecy::ExposeSecret;
 use rusd_backup::{Config, FormerLog, Lineage};
-use rusd_backup_archive::{Anchor, Archive, Identities, Kind, Recipients, Target};
+use rusd_backup_archive::{
+    Anchor, Archive, Identities, Kind, Objects, Recipients, Target, silence_ms,
+};
 use rusd_messages::backup::{Order, Standing};
 use std::path::{Path, PathBuf};
 
@@ -184,6 +186,23 @@ fn with_a_long_interval_a_restored_cluster_learns_that_the_original_runs() {
     }
     order(&mut second, 0, Order::default());
     assert_eq!((timelines(&store), forks(&second)), (vec![1, 2], 1));
+}
+
+#[test]
+fn an_idle_cluster_keeps_its_timeline_live_also_after_its_interval_was_lengthened() {
+    for interval_ms in [INTERVAL_MS, 1_000, 3_600_000] {
+        let store = Store::new(0);
+        let mut cluster = Cluster::new(&store, 1, with_interval(INTERVAL_MS));
+        cluster.run(2_000, 1);
+        cluster.config = with_interval(interval_ms);
+        cluster.restart_all();
+        let silent_ms = || store.clock().unwrap() - store.catalog().stored_ms;
+        for _ in 0..40 {
+            cluster.run(1_000, 0);
+            assert!(silent_ms() < silence_ms(INTERVAL_MS), "{interval_ms}");
+        }
+        assert_eq!(timelines(&store), [1]);
+    }
 }
 
 #[test]

@@ -76,22 +76,40 @@ fn may_own(member: &Member) -> bool {
             .any(|it| it == "foreign")
 }
 
+/// It advises no deletion: either line may be the one with the data that matters.
 fn forks(cluster: &Cluster, found: &mut Findings) {
-    let forked = cluster
-        .members
-        .iter()
-        .filter(|it| is_set(it, "rusd_backup_forks"));
-    if let Some(own) = forked
-        .filter_map(|it| value(it, "rusd_backup_timeline"))
-        .reduce(f64::max)
-    {
-        let message = format!(
-            "The backup's archive has forked: it has another line of history beside this cluster's. A restore of this \
-             cluster needs --timeline {own}."
+    let forked = || {
+        let members = cluster.members.iter();
+        members.filter(|it| is_set(it, "rusd_backup_forks"))
+    };
+    let timelines = forked().filter_map(|it| value(it, "rusd_backup_timeline"));
+    let Some(own) = timelines.reduce(f64::max) else {
+        return;
+    };
+    let other = forked()
+        .filter_map(Member::metrics)
+        .flat_map(|it| it.samples("rusd_backup_other_line_in_use"))
+        .max_by(|one, other| one.value.total_cmp(&other.value));
+    let name = other.as_ref().and_then(|it| {
+        let (timeline, id) = (it.label("timeline")?, it.label("cluster_id")?);
+        Some(format!("timeline {timeline} of cluster {id}"))
+    });
+    let name = name.as_deref().unwrap_or("another line of history");
+    let restore = format!("A restore of this cluster needs --timeline {own}.");
+    if other.is_some_and(|it| it.value > 0.0) {
+        found.add(
+            Level::Blocker,
+            format!("The backup's archive has forked, and a second cluster uploads to it: {name}. {restore}"),
+            "Find out which cluster the clients should use, because both may accept writes. Stop the other one, or \
+             give it a --backup-url of its own. Both lines stay restorable: `rusdutl backup list URL` shows them.",
         );
-        let remedy = "If a copy of this cluster runs, give it a --backup-url of its own. Then delete the other line \
-                      with `rusdutl backup remove`, or keep it and run `rusdctl backup now --take-over`.";
-        found.add(Level::Warning, message, remedy);
+    } else {
+        found.add(
+            Level::Warning,
+            format!("The backup's archive has forked: it has {name} beside this cluster's line. {restore}"),
+            "Find out which cluster wrote the other line: it may have writes that this one lacks. If this cluster's \
+             data is right, run `rusdctl backup now --take-over`, which deletes nothing.",
+        );
     }
 }
 

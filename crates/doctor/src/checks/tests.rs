@@ -627,6 +627,24 @@ fn a_proof_is_ok_only_if_a_recent_restore_has_matched() {
 }
 
 #[test]
+#[rustfmt::skip]
+fn a_shared_archive_blocks_and_no_fork_is_told_to_delete_a_backup() {
+    for (figure, level, text) in [
+        (r#"other_line_in_use{timeline="2",cluster_id="abc"} 1"#, Level::Blocker, "timeline 2 of cluster abc"),
+        (r#"other_line_in_use{timeline="2",cluster_id="abc"} 0"#, Warning, "timeline 2 of cluster abc"),
+        ("unknown_to_this_release 1", Warning, "another line of history"),
+    ] {
+        let mut cluster = healthy(1);
+        for figure in ["age_seconds 1", "newest_point_timestamp_seconds 5", "forks 1", "timeline 1", figure] {
+            add_metric(&mut cluster, 1, &format!("rusd_backup_{figure}"));
+        }
+        let found = diagnose(&cluster).findings.into_iter().find(|it| it.check == "backup").unwrap();
+        assert!(found.level == level && found.message.contains(text), "{found:?}");
+        assert!(!found.remedy.unwrap().contains("backup remove"));
+    }
+}
+
+#[test]
 fn a_restore_is_advised_only_if_no_member_may_own_the_archive() {
     let mut cluster = healthy(3);
     (1..=3).for_each(|id| add_metric(&mut cluster, id, "rusd_backup_age_seconds 1"));
