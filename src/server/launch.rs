@@ -48,7 +48,7 @@ impl Held {
         if let Some(settings) = parts.auto_membership.take() {
             let files = MembershipFiles::lock(data_dir, wal_dir)?;
             is_empty = files.is_empty();
-            forces = marker.settle()? && !is_empty;
+            forces = marker.acts()? && !is_empty;
             config.cluster.force_new = forces;
             held = HeldBy::Automatic(config.into(), settings, files);
         } else {
@@ -58,7 +58,7 @@ impl Held {
                     true => Directory::unused(parts),
                     false => Directory::lock(parts)?,
                 };
-            forces = marker.settle()? && !is_empty;
+            forces = marker.acts()? && !is_empty;
             held = HeldBy::Manual(directory.into());
         }
         parts.node.disk.cluster.force_new = forces;

@@ -146,9 +146,10 @@ async fn o_16_two_forced_members_that_meet_both_exit() {
 
     // The second one does not even serve if it can reach the first.
     force(&mut cluster, 0);
-    // This start is refused, but it omits the flag.
+    // A start that is refused does not make the flag act again, although it omits the flag.
     cluster.launch(1);
     exits_without_serving(&mut cluster, 1);
+    std::fs::remove_file(cluster.data_dir_of(1).join("member/FORCED")).unwrap();
     cluster.launch_with(1, &[FORCE]);
     exits_without_serving(&mut cluster, 1);
     exits(&mut cluster, 0);

@@ -2,7 +2,7 @@
 //!
 //! A flag that stays on the command line would evict the other members at each restart, and fork the cluster. So each
 //! start with the flag leaves this empty file, and the flag has no effect while it exists. A start without the flag
-//! deletes it.
+//! deletes it, but only once that start has opened the data. A start that fails leaves the file.
 
 use super::DataDirError;
 use super::data_dir::io_error;
@@ -33,36 +33,68 @@ impl ForceMarker {
         }
     }
 
-    /// Whether the flag acts in this start. Without the flag, it deletes the marker.
-    pub fn settle(&self) -> Result<bool, DataDirError> {
-        let mut acts = self.is_flag_given;
-        // 1.3.0 kept the marker among the files of `--auto-membership`.
-        for dir in ["member", super::membership::DIR] {
-            let path = self.data_dir.join(dir).join(FORCED.name);
-            if !is_file(&path)? {
-                continue;
-            }
-            if !self.is_flag_given {
-                fs::remove_file(&path).map_err(|source| io_error("delete", &path, source))?;
-                sync_parent(&path)?;
-            } else if std::mem::take(&mut acts) {
-                warn!(
-                    path = %path.display(),
-                    "--force-new-cluster has no effect, because the previous start had it too. Remove the flag. To \
-                     force the cluster again, delete this file, or start once without the flag"
-                );
-            }
-        }
-        Ok(acts)
+    fn path(&self, dir: &str) -> PathBuf {
+        self.data_dir.join(dir).join(FORCED.name)
     }
 
-    /// Call it after the forcing, and before the member serves.
-    pub fn note_start(&self) -> Result<(), DataDirError> {
-        if !self.is_flag_given {
-            return Ok(());
+    /// The markers that exist. 1.3.0 kept the marker among the files of `--auto-membership`.
+    fn existing(&self) -> Result<Vec<PathBuf>, DataDirError> {
+        let mut found = Vec::new();
+        for path in ["member", super::membership::DIR].map(|dir| self.path(dir)) {
+            if is_file(&path)? {
+                found.push(path);
+            }
         }
-        let path = self.data_dir.join("member").join(FORCED.name);
-        File::create(&path).map_err(|source| io_error("create", &path, source))?;
-        sync_parent(&path)
+        Ok(found)
+    }
+
+    /// Whether the flag acts in this start. It changes no file.
+    pub fn acts(&self) -> Result<bool, DataDirError> {
+        if !self.is_flag_given {
+            return Ok(false);
+        }
+        let Some(path) = self.existing()?.into_iter().next() else {
+            return Ok(true);
+        };
+        warn!(
+            path = %path.display(),
+            "--force-new-cluster has no effect, because the previous start had it too. Remove the flag. To force the \
+             cluster again, delete this file, or start once without the flag"
+        );
+        Ok(false)
+    }
+
+    /// Creates or deletes the marker. Call it after the data is open and forced, and before the member serves.
+    pub fn note_start(&self) -> Result<(), DataDirError> {
+        if self.is_flag_given {
+            let path = self.path("member");
+            File::create(&path).map_err(|source| io_error("create", &path, source))?;
+            return sync_parent(&path);
+        }
+        for path in self.existing()? {
+            fs::remove_file(&path).map_err(|source| io_error("delete", &path, source))?;
+            sync_parent(&path)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_successful_start_without_the_flag_lets_it_act_again() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("member")).unwrap();
+        let [with, without] = [true, false].map(|flag| ForceMarker::new(dir.path(), flag));
+        assert!(with.acts().unwrap());
+        with.note_start().unwrap();
+        // This start fails before it opens the data.
+        assert!(!without.acts().unwrap());
+        assert!(!with.acts().unwrap());
+        without.note_start().unwrap();
+        assert!(with.acts().unwrap());
     }
 }
