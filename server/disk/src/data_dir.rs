@@ -205,6 +205,11 @@ impl DataDir {
             .collect()
     }
 
+    /// Its `member/`. None in format 1.
+    pub(super) fn member(&self) -> Option<&Path> {
+        self.member.as_deref()
+    }
+
     /// Watches the segments of the open log. The log itself holds those that it creates later.
     pub fn hold_segments(&self) -> std::io::Result<()> {
         for entry in fs::read_dir(&self.log)? {

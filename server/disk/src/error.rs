@@ -16,6 +16,9 @@ pub enum DiskError {
     /// The log cannot be opened or set up.
     #[error(transparent)]
     Log(#[from] LogError),
+    /// A file of the data directory cannot be synced.
+    #[error(transparent)]
+    DataDir(#[from] super::DataDirError),
     /// There is storage, but no log.
     #[error(
         "the storage in {} holds data, but the log in {} is empty or missing. Nothing was changed. Mount its volume, \

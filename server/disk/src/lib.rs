@@ -20,6 +20,7 @@
 pub mod adoption;
 pub mod arrivals;
 mod check;
+mod copied;
 mod data_dir;
 mod error;
 mod force;
@@ -218,6 +219,9 @@ impl Unstarted {
             checkpoint_interval,
             bootstrap_defrag_threshold_bytes,
         } = storage;
+        if log.syncs() {
+            copied::sync(data_dir)?;
+        }
         let (applied, _) = machine.applied();
         // The log continues from this engine, which proves the others obsolete. Removals come first: they make room.
         if applied.0 >= log.truncated().index {

@@ -117,13 +117,15 @@ fn proof(path: &Path, log: u32) -> io::Result<Option<u64>> {
 
 /// Whether the data directory was copied since the member last ran. A snapshot of a whole volume does not show that.
 pub fn is_copy(data_dir: &Path) -> bool {
-    let path = Layout::new(data_dir, None).place(Part::Store).join(NAME);
-    let differs = |found: Metadata| {
-        let witness = Witness::read(&File::open(&path).ok()?).ok()??;
-        Some(witness.file != FileId::of(&found))
-    };
-    let found = fs::symlink_metadata(&path).ok().filter(Metadata::is_file);
-    found.and_then(differs).unwrap_or(false)
+    is_original(&Layout::new(data_dir, None).place(Part::Store)) == Some(false)
+}
+
+/// Whether the witness in `dir` is the file that a member wrote, and not a copy. None without a valid witness.
+pub(super) fn is_original(dir: &Path) -> Option<bool> {
+    let path = dir.join(NAME);
+    let found = fs::symlink_metadata(&path).ok().filter(Metadata::is_file)?;
+    let witness = Witness::read(&File::open(&path).ok()?).ok()??;
+    Some(witness.file == FileId::of(&found))
 }
 
 /// Refuses a log that ends before a record which was synced to it. `log` may be a copy of the one in `log_dir`.

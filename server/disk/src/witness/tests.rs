@@ -197,3 +197,12 @@ fn the_witness_of_the_first_format_is_read() {
     let proven = witness.proves(log.fingerprint().unwrap(), witness.file);
     assert!((2..=log.last_record()).contains(&proven.unwrap()));
 }
+
+#[test]
+fn a_witness_tells_an_original_directory_from_its_copy() {
+    let (member, copy) = (Member::new(true), tempfile::tempdir().unwrap());
+    assert_eq!(is_original(&member.dir.store), Some(true));
+    assert_eq!(is_original(copy.path()), None);
+    fs::copy(member.dir.store.join(NAME), copy.path().join(NAME)).unwrap();
+    assert_eq!(is_original(copy.path()), Some(false));
+}
