@@ -140,7 +140,6 @@ impl Peering {
         let agreement = Agreement::new(self.peers.clone(), api.clone(), self.pins.clone());
         let agreement = Arc::new(agreement);
         let shared = self.peers.shared();
-        api.set_prober(Box::new(rusd_peer::PortProber::new(shared)));
         let server = PeerServer {
             identity: shared.identity.clone(),
             peers: self.peers.clone(),

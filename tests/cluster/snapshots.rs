@@ -1,4 +1,4 @@
-//! While a quorum may be running, a snapshot has every acknowledged write, or it fails.
+//! A snapshot has every acknowledged write, or it fails.
 
 use crate::behaviour::{insist, others, read};
 use crate::membership::learner;
@@ -145,16 +145,17 @@ async fn m_05_a_snapshot_waits_for_the_writes_that_its_member_lacks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn m_05_a_survivor_is_saved_with_a_warning() {
+async fn m_05_refused_connections_do_not_allow_a_stale_snapshot() {
     let (mut cluster, member) = cluster().await;
     for other in others(&cluster, member) {
         cluster.kill(other);
         cluster.relay.close_port(other);
     }
-    assert_eq!(
-        save(&cluster.urls()[member], false).await.unwrap(),
-        [true, false]
-    );
+    let url = cluster.urls()[member].clone();
+    let refusal = save(&url, false).await.unwrap_err();
+    let remedy = "rusdctl snapshot save --serializable";
+    assert!(refusal.message().contains(remedy), "{refusal}");
+    assert_eq!(save(&url, true).await.unwrap(), [true, false]);
     assert!(has_warned(cluster.server(member)));
 }
 

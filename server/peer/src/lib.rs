@@ -29,7 +29,6 @@
 //! | `survey` | the apply mode and version that a new member takes over |
 //! | `mixed`, `visit` | the comparison with etcd members; a client session with one of them |
 //! | `diagnosis`, `trial_dials` | the facts of all members, and whether new connections work, for `doctor` |
-//! | `presence` | whether a member runs, for a snapshot without a quorum |
 //! | `archives` | the backup archives that the members have had |
 //! | `tunnels` | the connections on which a member relays its clients' calls |
 //! | `greeting` | the reports of `--auto-membership` |
@@ -65,7 +64,6 @@ mod metrics;
 pub mod mixed;
 mod neighbours;
 mod peers;
-mod presence;
 mod questions;
 mod quorum_wait;
 mod redial;
@@ -100,7 +98,6 @@ pub use lease_times::LeaseTimesLink;
 pub use listing::Listing;
 pub use neighbours::{Misfit, Newcomer};
 pub use peers::{PeerLinks, Peers};
-pub use presence::PortProber;
 pub use questions::ask_leader;
 pub use responses::PeerBody;
 pub use server::Arrival;

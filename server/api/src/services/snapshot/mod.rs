@@ -4,10 +4,8 @@
 //! nothing while there is a pin. So a client that takes nothing is given up, and the state machine may end the pin.
 
 mod barrier;
-mod census;
 
-pub use barrier::{METADATA, Prober, SERIALIZABLE};
-pub use census::Presence;
+pub use barrier::{METADATA, SERIALIZABLE};
 
 use crate::auth::{Authorizer, access_changed};
 use crate::context::{refused, unfailing};
