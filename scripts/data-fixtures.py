@@ -15,6 +15,9 @@ With QUOTA=1, the prefix a/ has a quota with a bound on history. That needs rusd
 
 With LIMIT=1, the address 127.0.0.1 has a rate limit. That needs rusdctl too.
 
+With MOVED=1, the directory is copied before the last start, which therefore raises the revision. That also applies to
+`backup` below.
+
 With RUSD_AUTO_MEMBERSHIP=true, the directory has a history ID and the intended members.
 
 If JOIN names an etcd binary, the member first replaces that etcd, and so keeps its version and apply mode. That etcd
@@ -27,6 +30,8 @@ With `backup` as the engine it writes backup.tar.gz instead: the archive of a co
 the private key `key.txt`, and the member's `BACKUP_LINEAGE`. The archive has packs, notes, and a plain and an encrypted
 part. That needs age-keygen. With SECOND=restored, the encrypted part is a second timeline after a restore. With
 SECOND=forked, it is a second line, because a copy of the member has continued the first.
+
+With `marked` as the engine it writes marked.tar.gz: a restored directory whose revision has yet to be raised.
 
 With `rollback` as the engine it writes tenant.plan, for tests/go/ctl/rollback_test.go. That needs rusdctl beside RUSD.
 
@@ -95,6 +100,10 @@ class Member:
 
     def transaction(self, operations: list[str]) -> None:
         self.ctl("txn", stdin=("\n" + "\n".join(operations) + "\n\n\n").encode())
+
+    def move_if_asked(self) -> None:
+        if os.environ.get("MOVED"):
+            shutil.copytree(self.data.rename(self.data.with_name("original")), self.data)
 
     def grant(self) -> str:
         return f"{self.ctl('lease', 'grant', LEASE_TTL_S)['ID']:x}"
@@ -230,6 +239,7 @@ def make(binary: str, engine: str, ending: str, archive: Path) -> None:
             logged = len(member.log.read_text())
             member.ctl("put", "a/before-checkpoint", "v")
             member.wait_for("finished a checkpoint", after=logged)
+        member.move_if_asked()
         with member.running("--engine-persist-interval=1h", kill=ending == "killed"):
             write_keys(member, "b")
             member.ctl("compaction", 7, "--physical")
@@ -267,6 +277,7 @@ def make_backup(binary: str, archive: Path) -> None:
             with member.running(*flags, f"--data-dir={directory / 'copy'}"):
                 member.wait_for("this member now uploads the backup")
                 member.ctl("put", "of the copy", "v")
+        member.move_if_asked()
         with member.running(*flags, f"--backup-recipient={recipient.strip()}", "--backup-retention=1m"):
             write_keys(member, "b")
             member.wait_for("uploaded a base snapshot")
@@ -275,6 +286,21 @@ def make_backup(binary: str, archive: Path) -> None:
             member.wait_for("verified only the checksums")
             (directory / "expected.txt").write_text("".join(f"{line}\n" for line in contents(member)))
         pack(archive, directory, "archive", "data/member/snap/db/BACKUP_LINEAGE", "expected.txt", "key.txt")
+
+
+def make_marked(binary: str, archive: Path) -> None:
+    """Restores the first timeline of an archive whose second one is far ahead of the clock."""
+    with tempfile.TemporaryDirectory() as name:
+        directory = Path(name)
+        member, url = Member(binary, "store", directory), f"file://{directory}/archive"
+        identity = [it for it in member.command if it.startswith(("--name", "--data-dir", "--initial"))]
+        for bump in (["--bump-revision=200000000000000", "--mark-compacted"], []):
+            with member.running(f"--backup-url={url}", "--backup-interval=50ms"):
+                member.ctl("put", "k", "v")
+                subprocess.run([f"{binary}ctl", f"--endpoints={CLIENT_URL}", "backup", "now"], check=True)
+            shutil.rmtree(member.data)
+            subprocess.run([f"{binary}utl", "backup", "restore", url, "--timeline=1", *identity, *bump], check=True)
+        pack(archive, directory, "data")
 
 
 def make_plan(binary: str, plan: Path) -> None:
@@ -302,6 +328,9 @@ def main() -> None:
     for engine in sys.argv[3:] or ["redb", "sled", "store"]:
         if engine == "backup":
             make_backup(binary, output / "backup.tar.gz")
+            continue
+        if engine == "marked":
+            make_marked(binary, output / "marked.tar.gz")
             continue
         if engine == "rollback":
             make_plan(binary, output / "tenant.plan")

@@ -23,6 +23,7 @@ mod initial_root;
 mod membership;
 mod parts;
 mod peering;
+mod raise;
 mod start_gate;
 mod supervision;
 mod threads;
@@ -126,6 +127,7 @@ pub struct Node {
     marker: PromiseMarker,
     monitor: DiskMonitor,
     intent: rusd_state::intent::IntentView,
+    raising: raise::Raising,
 }
 
 impl Node {
@@ -164,6 +166,10 @@ impl Node {
         // The peers are dialed before the peer port serves, and they call back at once.
         gate.port.show(&own);
         let (intent, has_grown) = (disk.machine.intent_view(), disk.has_grown);
+        let raising = raise::Raising {
+            view: disk.machine.raise_view(),
+            store: data_dir.store.clone(),
+        };
         let (key, start) = (own.credential.clone(), (own, previous));
         rusd_process::metrics::show(facts, identity.member);
         let threads = Threads::start()?;
@@ -202,6 +208,7 @@ impl Node {
             marker,
             monitor,
             intent,
+            raising,
         })
     }
 
@@ -217,6 +224,16 @@ impl Node {
             rusd_peer::check_data(&self.peers.peers, self.api.context()).await?;
         }
         Ok(())
+    }
+
+    /// Resolves once the revision is raised, if a recovery has asked for that. Call it after [`Self::joined`].
+    pub(crate) async fn raised(&self) {
+        self.raising.settle(self.api.context()).await;
+    }
+
+    /// Whether a raise of the revision is due, done or skipped.
+    pub(crate) fn raise_view(&self) -> rusd_state::raise::RaiseView {
+        self.raising.view.clone()
     }
 
     /// The requests it answers.

@@ -195,6 +195,15 @@ impl Search {
                 (last, length) = (first - 1, length.saturating_mul(WINDOW_GROWTH));
             }
         }
+        // A member reports a revision that a recovery has skipped as compacted, although it has the history before.
+        if self.changes.len() < self.limit && self.oldest > 1 {
+            self.oldest = 1;
+            let mut first = 0;
+            while first < self.oldest && self.oldest <= last {
+                first = self.oldest;
+                cluster.run(async |client, to| self.read_window(client, to, first, last).await)?;
+            }
+        }
         Ok(())
     }
 

@@ -11,12 +11,19 @@ use std::str::FromStr;
 impl Incarnation {
     /// The upper half of the mark of the first build that admits processes by the log. Its last byte is a level.
     pub const ADMISSION_MARK: u64 = 0x706f_6c04 << 32;
-    /// The same for the first build that enforces rate limits by address. This build starts with it.
+    /// The same for the first build that enforces rate limits by address.
     pub const ADDRESS_LIMITS_MARK: u64 = 0x706f_6c05 << 32;
+    /// The same for the first build that applies a [raise](crate::raise). This build starts with it.
+    pub const RAISE_MARK: u64 = 0x706f_6c06 << 32;
 
     /// Whether this is a start of that build or a later one.
     pub fn knows_admission(self) -> bool {
         self.mark >> 40 == Self::ADMISSION_MARK >> 40 && self.mark >= Self::ADMISSION_MARK
+    }
+
+    /// Whether this is a start of a build that applies a raise.
+    pub fn knows_raises(self) -> bool {
+        self.knows_admission() && self.mark >= Self::RAISE_MARK
     }
 
     /// Whether a member of this incarnation does not have the data of one that the cluster knows.

@@ -31,6 +31,7 @@ pub mod odd_entry;
 mod pin;
 pub mod prefixes;
 pub mod quorum;
+pub mod raise;
 pub mod release;
 pub mod request;
 pub mod response;

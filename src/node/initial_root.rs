@@ -10,7 +10,7 @@ use rusd_disk::DataDir;
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::request::ROOT;
 use rusd_settings::{AuthToken, Config};
-use rusd_storage::{KeyRange, ReadAt};
+use rusd_state::raise::never_had_keys;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -56,13 +56,9 @@ fn facts(context: &Context, is_current: bool) -> Facts {
     // Users are published before keys, so in this order they are no older than the keys.
     let (view, auth) = (context.views.load(), context.auth());
     let roles = auth.roles_of(ROOT).unwrap_or_default();
-    // A restore leaves a record with the empty key, which no client can write.
-    let keys = KeyRange::From(vec![0].into());
     Facts {
         is_current,
-        revision: view.revision().0,
-        compacted: view.compacted_revision().0,
-        has_keys: view.estimate(&keys).keys > 0,
+        never_had_keys: never_had_keys(&*view),
         is_enabled: auth.is_enabled(),
         auth_revision: auth.revision(),
         root_hash: auth.stored_hash(ROOT),

@@ -164,6 +164,7 @@ impl Parts {
         let (limits, reader_threads, mvcc) = limit_parts(limits, election_ms, request_timeout, &gates);
         let facts = facts(reported_version, &limits, &gates);
         let members = members_parts(&name, &cluster, reported_version, raft.leader_priority);
+        let assumes_no_copy = raft.assumes_no_copy;
         let actors = ActorParts {
             vetting: vetting(raft.assumes_no_copy),
             raft: raft_parts(raft, &gates),
@@ -181,7 +182,7 @@ impl Parts {
         let gate = start_gate::Gate::new((name.clone(), own_urls), data_dir.clone(), adopts_etcd_data, archive);
         let node = NodeParts {
             backup: backup.map(|config| backup_parts(config, &requests)),
-            disk: disk_settings(storage, &cluster, &requests.limits, log.compression),
+            disk: disk_settings(storage, &cluster, &requests.limits, log.compression, assumes_no_copy),
             log,
             bootstrap: bootstrap_parts(name, cluster, gate, &requests, &peers),
             actors,
@@ -241,8 +242,10 @@ fn disk_settings(
     cluster: &rusd_settings::Cluster,
     limits: &Limits,
     log_compression: Option<bool>,
+    assumes_no_copy: bool,
 ) -> rusd_disk::Settings {
     rusd_disk::Settings {
+        assumes_no_copy,
         log_compression,
         storage,
         cluster: cluster.clone(),

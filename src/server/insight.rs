@@ -12,7 +12,8 @@ use rusd_settings::{AutoCompaction, Config, Security, Urls};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-pub(super) fn start(node: &Node, setup: Setup) -> Result<(), ServeError> {
+pub(super) fn start(node: &Node, mut setup: Setup) -> Result<(), ServeError> {
+    setup.raise = node.raise_view();
     let started = node.api().start_insight(setup, node.peers().peers);
     started.map_err(|source| ServeError::System {
         doing: "start the thread that samples metrics",
@@ -68,6 +69,7 @@ pub(super) fn setup(parts: &Parts, origins: &Origins, settings: Compared) -> Set
     let client = files("client", &tls.client, &[&listen.client_urls, with_http]);
     Setup {
         exposure,
+        raise: Default::default(),
         certificates: [client, files("peer", &tls.peer, &[&listen.peer_urls])].concat(),
         command_line: rusd_rpc::http::metrics::command_line(),
         settings,

@@ -285,6 +285,7 @@ async fn ready(
         () = meanwhile.then(|()| std::future::pending()) => {}
     }
     OptionFuture::from(membership.map(Membership::serves)).await;
+    node.raised().await;
     if let Some(root) = root {
         let settled = root.settle(&node.context()).await;
         settled.map_err(NodeError::Credentials)?;

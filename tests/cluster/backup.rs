@@ -375,7 +375,7 @@ async fn a_single_member_comes_back_on_an_empty_disk_unless_the_archive_is_unrea
     let response = server.client().await.get("k", None).await.unwrap();
     assert_eq!(response.kvs()[0].value(), b"v");
     let bumped = response.header().unwrap().revision();
-    assert_eq!(bumped, revision + 1_000_000_000);
+    assert!(bumped > revision + 1_000_000_000);
     assert_eq!(archived(&url, 2, put(&server, "k", "w").await), 2);
     server.kill();
     assert_eq!(tool(&["get", &url, "k", &key_flag]).unwrap(), "k\nw\n");
@@ -479,29 +479,47 @@ async fn a_second_restore_from_an_archive_passes_the_revisions_of_the_first() {
     let point = put(&server, "k", "original").await;
     archived(&url, 1, point);
     drop(server);
-    let bump = |name: &str, token: &str, others: &str| {
-        let flags = [
-            format!("--data-dir={}", path(name).display()),
-            format!("--initial-cluster-token={token}"),
-            format!("--initial-cluster=default=http://localhost:2380{others}"),
-        ];
-        let command = ["restore", &url, "--timeline=1", "-wjson"];
-        let said = tool(&[&command[..], &flags.each_ref().map(String::as_str)].concat());
-        let said: serde_json::Value = serde_json::from_str(&said.unwrap()).unwrap();
-        said["revisionBump"].as_i64().unwrap() / 1_000_000_000
+    let restore = |name: &str, flags: &[&str]| {
+        let data = format!("--data-dir={}", path(name).display());
+        let command = ["restore", &url, "--timeline=1", "-wjson", &data];
+        let said = tool(&[&command, flags].concat()).unwrap();
+        let said: serde_json::Value = serde_json::from_str(&said).unwrap();
+        said["revision"].as_i64().unwrap()
     };
-    let second = ",second=http://localhost:1";
-    assert_eq!(bump("first", "one", second), 1);
-    // Forcing keeps the cluster's ID, and lets this member upload without the other. A first start cannot force.
-    Server::spawn(&path("first"), &options).wait_for_log("serving peer traffic");
-    let mut forced = options.clone();
-    forced.args.push("--force-new-cluster".to_owned());
-    let server = Server::start(&path("first"), &forced);
-    assert_eq!(archived(&url, 2, put(&server, "k", "restored").await), 2);
+    // The first restored cluster is far ahead of the clock, so only the archive shows its revisions.
+    restore(
+        "first",
+        &["--bump-revision=200000000000000", "--mark-compacted"],
+    );
+    let server = Server::start(&path("first"), &options);
+    let first = put(&server, "k", "restored").await;
+    assert_eq!(archived(&url, 2, first), 2);
     drop(server);
-    assert_eq!(bump("late member", "one", second), 1);
-    assert_eq!(bump("next cluster", "two", second), 2);
-    assert_eq!(bump("single member", "one", ""), 2);
+    // The hosts of one cluster may see different archives, and must still start from one revision.
+    assert_eq!(restore("second", &[]), point + 1_000_000_000);
+    let server = Server::start(&path("second"), &Options::default());
+    assert!(put(&server, "k", "again").await > first + 1_000_000_000);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_raise_of_a_moved_member_continues_its_timeline() {
+    let directory = tempfile::tempdir().unwrap();
+    let (data, url) = (
+        directory.path().join("data"),
+        url(&directory.path().join("archive")),
+    );
+    let options = Options::args(&[QUICK[0], &format!("--backup-url={url}")]);
+    let mut states = Vec::new();
+    for value in ["original", "moved"] {
+        let mut server = Server::start(&data, &options);
+        let revision = put(&server, "k", value).await;
+        assert_eq!(archived(&url, 1, revision), 1);
+        states.push((revision, state(server.client().await, 0).await.unwrap()));
+        server.stop();
+        crate::lost_data::put_back(&crate::lost_data::copy(&data), &data);
+    }
+    assert!(states[1].0 > states[0].0 + 1_000_000_000);
+    assert_restores(&url, states).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -55,6 +55,7 @@ mod probes;
 mod read_lease;
 mod removal;
 mod renewals;
+mod revisions;
 mod rolling;
 mod shutdown;
 mod snapshots;

@@ -30,7 +30,7 @@ fn assert_exits(mut server: Server, evidence: &str) {
 }
 
 /// Puts the key `k`, and saves a snapshot that has it.
-async fn save(cluster: &Cluster, value: &str) -> PathBuf {
+pub async fn save(cluster: &Cluster, value: &str) -> PathBuf {
     insist(cluster, &[0], "k", value).await;
     let mut stream = cluster.patient_client(0).await.snapshot().await.unwrap();
     let mut bytes = Vec::new();
@@ -55,7 +55,7 @@ fn restore_with(cluster: &Cluster, member: usize, file: &Path, flags: &[String])
     assert!(output.status.success(), "{output:?}");
 }
 
-fn restore(cluster: &Cluster, member: usize, file: &Path, token: &str) {
+pub fn restore(cluster: &Cluster, member: usize, file: &Path, token: &str) {
     let urls = &cluster.relay.urls;
     let all: Vec<_> = (1..)
         .zip(urls)

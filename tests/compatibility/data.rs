@@ -21,18 +21,24 @@ async fn login(server: &Server, user: &str) -> Client {
     client.await.unwrap()
 }
 
-/// The lines that `contents` in `scripts/data-fixtures.py` also computes, and the newest revision.
-async fn contents(client: &mut Client) -> (Vec<String>, i64) {
-    let summary = client.hash_kv(0).await.unwrap();
+/// The newest revision of the build that wrote `expected.txt`.
+fn recorded_revision(expected: &str) -> i64 {
+    let line = expected.lines().nth(1).unwrap();
+    line.split(' ').nth(1).unwrap().parse().unwrap()
+}
+
+/// The lines that `contents` in `scripts/data-fixtures.py` computed at the revision `recorded`, and the newest revision.
+async fn contents(client: &mut Client, recorded: i64) -> (Vec<String>, i64) {
+    let summary = client.hash_kv(recorded).await.unwrap();
     let header = summary.header().unwrap();
     let (cluster, member) = (header.cluster_id(), header.member_id());
     let (newest, compacted) = (header.revision(), summary.compact_version());
     let hash = summary.hash();
     let mut lines = vec![
         format!("cluster {cluster:x} member {member:x}"),
-        format!("revision {newest} compacted {compacted} hash {hash}"),
+        format!("revision {recorded} compacted {compacted} hash {hash}"),
     ];
-    for revision in [compacted, newest] {
+    for revision in [compacted, recorded] {
         let all = GetOptions::new().with_all_keys().with_revision(revision);
         for kv in client.get("", Some(all)).await.unwrap().kvs() {
             let (key, checksum) = (text(kv.key()), crc32fast::hash(kv.value()));
@@ -91,12 +97,16 @@ fn extracted(archive: &Path) -> tempfile::TempDir {
 }
 
 /// Starts on the archive twice, because the first start may convert the directory. Then writes to it.
-/// Each start must log all of `logged`.
+/// Each start must log all of `logged`. An extracted directory is a copy, so the first start raises the revision, unless
+/// the directory has no witness.
 async fn open(archive: &Path, logged: &[&str]) {
     println!("{}", archive.display());
     let directory = extracted(archive);
     let expected = std::fs::read_to_string(directory.path().join("expected.txt")).unwrap();
+    let recorded = recorded_revision(&expected);
     let expected: Vec<&str> = expected.lines().collect();
+    let is_copy = directory.path().join("data/member/snap/db/SYNCED").exists();
+    let mut first_served = None;
     let has_auth = expected.iter().any(|line| line.starts_with("user "));
 
     for is_restart in [false, true] {
@@ -105,8 +115,14 @@ async fn open(archive: &Path, logged: &[&str]) {
             true => login(&server, "root").await,
             false => server.client().await,
         };
-        let (found, revision) = contents(&mut client).await;
+        let (found, revision) = contents(&mut client, recorded).await;
         assert_eq!(found, expected);
+        assert_eq!(*first_served.get_or_insert(revision), revision);
+        if is_copy {
+            assert_follows_with_a_gap(&mut client, recorded, revision).await;
+        } else {
+            assert_eq!(revision, recorded);
+        }
         if has_auth {
             check_access(&server).await;
         }
@@ -122,6 +138,19 @@ async fn open(archive: &Path, logged: &[&str]) {
         assert!(!log.contains("repaired a file"), "{log}");
         assert!(logged.iter().all(|text| log.contains(text)), "{log}");
     }
+}
+
+/// No write lies between the two revisions.
+async fn assert_follows_with_a_gap(client: &mut Client, before: i64, raised: i64) {
+    let all_at = |revision| Some(GetOptions::new().with_all_keys().with_revision(revision));
+    let refusal = client.get("", all_at(before + 1)).await.unwrap_err();
+    assert!(refusal.to_string().contains("compacted"), "{refusal}");
+    let mut found = Vec::new();
+    for revision in [before, raised] {
+        let response = client.get("", all_at(revision)).await.unwrap();
+        found.push(format!("{:?}", response.kvs()));
+    }
+    assert_eq!(found[0], found[1]);
 }
 
 async fn open_all(release: &str, engines: &[&str]) {
@@ -324,6 +353,30 @@ async fn directories_with_a_limit_by_address_keep_it() {
     }
 }
 
+/// The first build with format 4. The raise is in the storage of the stopped member, and only in the log of the killed
+/// one.
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_and_an_archive_with_a_raise_of_the_revision_are_whole() {
+    open_all("raise-1", &["store"]).await;
+    restore_archive("raise-1", &[]).await;
+}
+
+/// It was restored from an archive, and has never started. Its mark has the archive's highest revision.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_that_is_marked_for_a_raise_is_raised_and_compacted() {
+    const REACHED: i64 = 200_000_000_000_000;
+    let directory = extracted(&PathBuf::from_iter([RELEASES, "raise-1", "marked.tar.gz"]));
+    let server = Server::start(&directory.path().join("data"), &Options::default());
+    let mut client = server.client().await;
+    let summary = client.hash_kv(0).await.unwrap();
+    assert!(summary.compact_version() > REACHED);
+    assert_eq!(
+        summary.header().unwrap().revision(),
+        summary.compact_version()
+    );
+    assert_eq!(client.get("k", None).await.unwrap().kvs()[0].value(), b"v");
+}
+
 /// They open without the flag too. With it, the member keeps its history, and moves to the test's peer URL.
 #[tokio::test(flavor = "multi_thread")]
 async fn directories_with_automatic_membership_keep_their_history() {
@@ -441,8 +494,10 @@ async fn restore_archive(release: &str, flags: &[&str]) -> tempfile::TempDir {
         &[&restore[..], &["--bump-revision=0"], flags].concat(),
     );
     let server = Server::start(&directory.path().join("new"), &Options::default());
-    let (found, _) = contents(&mut login(&server, "root").await).await;
     let expected = std::fs::read_to_string(directory.path().join("expected.txt")).unwrap();
+    let recorded = recorded_revision(&expected);
+    let (found, revision) = contents(&mut login(&server, "root").await, recorded).await;
+    assert_eq!(revision, recorded);
     // The first line has the IDs, which a restore changes.
     assert_eq!(found[1..], expected.lines().skip(1).collect::<Vec<_>>());
     check_access(&server).await;

@@ -39,6 +39,8 @@ fn options(engine: &str, lags: bool) -> Options {
         engine,
         "--checkpoint-interval",
         interval,
+        // Each trial starts on a copy, and its revision says which writes it has.
+        "--assume-no-copy",
         &format!("--engine-persist-bytes={persist_bytes}"),
         &format!("--raft-log-segment-bytes={SEGMENT_BYTES}"),
     ])

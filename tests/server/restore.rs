@@ -70,13 +70,30 @@ async fn a_client_that_outlives_a_restore_is_told_to_read_again() {
     let said = rusdutl(base.path(), "snapshot restore saved.db --data-dir new").unwrap();
     assert!(said.contains("raised the revision by 1000000000"), "{said}");
     let server = Server::start(&base.path().join("new"), &Options::default());
-    assert_eq!(put(&server, "third").await, saved + BILLION + 1);
+    let raised = put(&server, "third").await - 1;
+    assert!(raised > saved + BILLION);
     let resumed = WatchOptions::new().with_start_revision(saved + 10);
     let mut client = server.client().await;
     let mut stream = client.watch("k", Some(resumed)).await.unwrap();
     assert!(stream.message().await.unwrap().unwrap().created());
     let ended = stream.message().await.unwrap().unwrap();
-    assert_eq!(ended.compact_revision(), saved + BILLION);
+    assert_eq!(ended.compact_revision(), raised);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_explicit_bump_is_a_minimum_unless_it_is_exact() {
+    let base = tempfile::tempdir().unwrap();
+    let (base, saved) = (base.path(), save(base.path()).await);
+    let line = "snapshot restore saved.db --bump-revision=1000 --mark-compacted --data-dir";
+    for (rest, is_exact) in [("least", false), ("exact --exact-revision", true)] {
+        rusdutl(base, &format!("{line} {rest}")).unwrap();
+        let data = base.join(&rest[..5]);
+        let format = std::fs::read_to_string(data.join("member/FORMAT")).unwrap();
+        assert_eq!(format == "rusd data format 4\n", !is_exact);
+        let revision = put(&Server::start(&data, &Options::default()), "third").await;
+        assert!(revision >= saved + 1001);
+        assert_eq!(revision == saved + 1001, is_exact);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -76,13 +76,7 @@ fn assert_listed(data: &Path, engine: &str) -> Files {
             .and_then(|it| Kind::of(it, name));
         let kind = kind.unwrap_or_else(|| panic!("{path:?} is not in the table"));
         let copies = kind.at(&data.join(parent)).read().unwrap();
-        // This one gets its twin at the first start.
-        let is_early = path == "member/FORMAT" && data.join("member/snap/db/UNSTARTED").exists();
-        assert_eq!(
-            copies.checked.is_some(),
-            kind.has_twin() && !is_early,
-            "{path:?}"
-        );
+        assert_eq!(copies.checked.is_some(), kind.has_twin(), "{path:?}");
         assert_eq!(
             copies.plain.unwrap().contains("crc32c "),
             kind.trust == Trust::Trailer,

@@ -32,6 +32,7 @@ mod modes;
 mod nospace;
 pub mod participation;
 mod proposal;
+pub mod raise;
 pub mod reconciler;
 pub mod report;
 mod start;

@@ -49,6 +49,8 @@ pub struct Details {
     pub other_tokens: Vec<u64>,
     /// The values in effect, by the name of their flag.
     pub settings: BTreeMap<String, String>,
+    /// Whether its cluster went without the raise of the revision after a recovery, since this process started.
+    pub skipped_raise: bool,
     /// The machine that it runs on, from its variable `NODE_NAME`.
     pub node: Option<String>,
     /// None also without `--auto-membership`.

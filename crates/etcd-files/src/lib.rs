@@ -26,7 +26,7 @@ pub use checksum::{Checksum, digests, verify};
 pub use error::BackupError;
 pub use export::Export;
 pub use image::Image;
-pub use refound::refound;
+pub use refound::{Bump, refound};
 pub use schema::conf_state;
 pub use status::Status;
 pub use v2_roster::v2_roster;

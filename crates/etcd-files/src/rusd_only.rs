@@ -11,6 +11,7 @@ use rusd_proto::conf_change::{Change, ConfChange};
 use rusd_proto::etcdserverpb::request_op::Request;
 use rusd_proto::etcdserverpb::{InternalRaftRequest, Member, RequestOp, TxnRequest};
 use rusd_proto::raftpb::{Entry, EntryType};
+use rusd_proto::raise::moves_revision;
 use rusd_proto::request::first_request_field;
 use rusd_proto::rusdpb::policy_change::Kind;
 use rusd_state::etcd_limits::{check_txn, is_plain};
@@ -44,6 +45,11 @@ pub enum RusdOnly {
          list` and `rusdctl limit list`, and remove each with `rusdctl quota delete` or `rusdctl limit delete`"
     )]
     Policies,
+    /// etcd would serve revisions that were used before.
+    #[error(
+        "its revision has yet to be raised after a recovery. Start rusd, and stop it with SIGTERM once it serves"
+    )]
+    RaiseDue,
     /// etcd exits when it loads the member.
     #[error(
         "member {id:x} has the peer URL {url:?}, which etcd may not parse. Start rusd and change the URL with `etcdctl \
@@ -93,6 +99,7 @@ pub fn check(item: Item<'_>) -> Result<(), RusdOnly> {
     match item {
         Item::Record(key, value) => check_record(key, value),
         Item::Entry { entry, .. } if sets_policy(entry) => Err(RusdOnly::Policies),
+        Item::Entry { entry, .. } if moves_revision(&entry.data) => Err(RusdOnly::RaiseDue),
         Item::Entry { entry, with_auth } => {
             let index = entry.index;
             check_entry(entry, with_auth).map_err(|reason| RusdOnly::Entry { index, reason })
@@ -124,6 +131,7 @@ fn check_record(key: &[u8], value: &[u8]) -> Result<(), RusdOnly> {
             Err(RusdOnly::UnflaggedLearner(u64::from_be_bytes(id)))
         }
         (Tree::Auth, policy::RECORD) => Err(RusdOnly::Policies),
+        (Tree::Meta, rusd_state::raise::RECORD) => Err(RusdOnly::RaiseDue),
         // These are exported.
         (Tree::Auth, b"e" | b"v" | [b'r' | b'u', ..])
         | (Tree::Member, b"v" | b"d" | [b'r', _, _, _, _, _, _, _, _])
@@ -238,6 +246,21 @@ mod tests {
             let (kind, members) = (Some(kind), Vec::new());
             let (request, extension) =
                 policy::entry(rusd_proto::rusdpb::PolicyChange { kind, members });
+            let entry = &Entry {
+                data: [request.encode_to_vec(), extension].concat().into(),
+                ..Entry::default()
+            };
+            let with_auth = false;
+            assert_eq!(check(Item::Entry { entry, with_auth }), expected);
+        }
+    }
+
+    #[test]
+    fn a_raise_is_refused_in_the_state_and_in_the_log() {
+        use rusd_proto::raise::Raise;
+        assert_eq!(check(Item::Record(b"mraise", b"")), Err(RusdOnly::RaiseDue));
+        for (to, expected) in [(9, Err(RusdOnly::RaiseDue)), (0, Ok(()))] {
+            let (request, extension) = Raise { to, ..Raise::SKIP }.entry();
             let entry = &Entry {
                 data: [request.encode_to_vec(), extension].concat().into(),
                 ..Entry::default()

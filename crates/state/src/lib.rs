@@ -44,5 +44,7 @@ pub mod snapshot;
 pub use digest::Digest;
 pub use error::{KvError, StateError};
 pub use lease::{LeaseInfo, Leases};
-pub use machine::{Applied, Effect, Entry, EntryKind, ModeView, StateMachine, intent, sign_out};
+pub use machine::{
+    Applied, Effect, Entry, EntryKind, ModeView, StateMachine, intent, raise, sign_out,
+};
 pub use members::{MemberChange, Members};

@@ -12,6 +12,7 @@ mod fingerprint;
 pub mod intent;
 mod modes;
 mod policies;
+pub mod raise;
 pub mod sign_out;
 
 use std::sync::Arc;
@@ -75,7 +76,7 @@ pub struct Applied {
     pub result: ApplyResult,
     /// What the answer still lacks, if that is too much to be read here.
     pub unread: Option<Unread>,
-    /// The new revision, if keys changed.
+    /// The new revision, if keys changed or the revision was raised.
     pub revision: Option<Revision>,
     /// The changes of that revision, in order, without [those of bulk deletes](Self::unlisted_deletes).
     pub changes: Vec<Change>,
@@ -173,6 +174,7 @@ pub struct StateMachine {
     mode_view: ModeView,
     policies: PolicyView,
     intent: intent::IntentView,
+    raising: raise::Raising,
     digests: Digests,
     /// The last entry applied.
     applied: LogPosition,
@@ -193,6 +195,7 @@ impl StateMachine {
             mode_view: Arc::new(Arc::new(members.modes).into()),
             policies: Policies::load(&*engine)?.into(),
             intent: intent::load(&*engine)?,
+            raising: raise::Raising::load(&*engine)?,
             leases,
             alarms,
             members,
@@ -265,6 +268,11 @@ impl StateMachine {
         };
         if request.auth_status.is_some()
             && let Some(applied) = self.apply_intent(&data).or_else(|| sign_out::apply(&data))
+        {
+            return Ok(applied);
+        }
+        if request.auth_status.is_some()
+            && let Some(applied) = self.apply_raise(index, &data)
         {
             return Ok(applied);
         }
@@ -527,6 +535,7 @@ impl StateMachine {
         self.store
             .count_others(quota::leases_cost(self.leases.len()));
         self.store.publish();
+        self.raising.publish();
     }
 
     /// Everything sealed and not yet taken, for the engine.
@@ -682,5 +691,6 @@ impl StateMachine {
         self.succeed_policies(older);
         self.succeed_intent(older);
         self.store.succeed(&older.store, last_read);
+        self.raising.succeed(&older.raising);
     }
 }

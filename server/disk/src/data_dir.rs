@@ -3,7 +3,7 @@
 //! ```text
 //! <data-dir>/member/
 //!   LOCK       held with flock(2) while a process serves the directory; holds its pid
-//!   FORMAT     "rusd data format 2"; 3 once the Raft log may be compressed
+//!   FORMAT     "rusd data format 2"; 3 once the Raft log may be compressed; 4 after a raise of the revision
 //!   RESTORING  from the first attempt at a restore until one has finished
 //!   READ_LEASE empty; while a member runs with --read-mode=lease, and after its crash
 //!   wal/       the Raft log (or --wal-dir)
@@ -14,7 +14,9 @@
 //! a directory here: etcd fails to open it, and stops before it writes anything.
 
 use super::held_lock::{HeldLock, holder};
-use super::layout::{FORMAT, FORMAT_3, FORMAT_FILE, LOCK_FILE, Layout, format_file, names};
+use super::layout::{
+    FORMAT, FORMAT_3, FORMAT_4, FORMAT_FILE, LOCK_FILE, Layout, format_file, names,
+};
 use super::plan::{Found, Part};
 use super::sharing::{Sharing, is_shared};
 use super::{adoption, migration};
@@ -309,7 +311,10 @@ impl DataDir {
             });
         }
         if let Some(member) = &self.member {
-            let format = if log.may_be_compressed() {
+            let found = format_file(member).read().unwrap_or_default();
+            let format = if found.texts().any(|it| it == FORMAT_4) {
+                FORMAT_4
+            } else if log.may_be_compressed() {
                 FORMAT_3
             } else {
                 FORMAT

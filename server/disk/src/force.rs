@@ -13,7 +13,7 @@ use rusd_storage::engine::EngineError;
 use std::path::Path;
 use tracing::info;
 
-/// Whether forcing would change anything. It cannot help a storage that is older than the log, which is refused later.
+/// Whether forcing would change the membership. It cannot help a storage that is older than the log, which is refused later.
 pub(super) fn is_needed(log: &Log, machine: &StateMachine, member: MemberId) -> bool {
     let (applied, _) = machine.applied();
     let is_done = machine.members().is_only(member.0) && log.is_settled(applied);
@@ -55,6 +55,7 @@ pub(super) fn run(
     let former = offline::former_peers(&machine, own);
     log.note_former_peers(&former)?;
     offline::keep_only(&mut machine, own, peer_urls)?;
+    super::raise::mark(store, log, &mut machine)?;
     engines.engine().close()?;
     note_others(store, own, machine.members().list());
     super::lineage::note_forced(store, log);

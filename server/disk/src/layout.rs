@@ -20,6 +20,8 @@ pub(super) const UNFINISHED_TMP: &str = "RESTORING.tmp";
 pub(super) const FORMAT: &str = "rusd data format 2\n";
 /// The same layout, with a log that may be compressed. Release 1.0.0 would take that log for a damaged one.
 pub(super) const FORMAT_3: &str = "rusd data format 3\n";
+/// The same layout, with a mark for a raise of the revision, the log entry of one, or its gap in the history.
+pub(super) const FORMAT_4: &str = "rusd data format 4\n";
 /// The content of `FORMAT` at the top of a directory of format 1.
 pub(super) const FORMAT_1: &str = "rusd data format 1\n";
 /// What a migration replaces that with.
@@ -129,7 +131,7 @@ impl Layout {
             Some(FORMAT_1) => Top::Format1,
             Some(_) => Top::Marked,
         };
-        let has_format = format_of(&self.member, &[FORMAT_3, FORMAT])?.is_some();
+        let has_format = format_of(&self.member, &[FORMAT_4, FORMAT_3, FORMAT])?.is_some();
         let (wal, db) = (self.place(Part::Log), self.place(Part::Store));
         let (member, has_log) = (names(&self.member)?, has_log(&wal)?);
         let has = |name: &str| member.iter().any(|found| found == name);
@@ -321,7 +323,7 @@ pub(super) fn is_reverting(dir: &Path) -> Result<bool, DataDirError> {
 
 /// Whether `dir` is the `member` directory of format 2, under any name.
 pub(super) fn is_member(dir: &Path) -> bool {
-    matches!(format_of(dir, &[FORMAT_3, FORMAT]), Ok(Some(_)))
+    matches!(format_of(dir, &[FORMAT_4, FORMAT_3, FORMAT]), Ok(Some(_)))
 }
 
 /// The files of rusd's log in a directory.

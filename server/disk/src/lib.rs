@@ -44,6 +44,7 @@ mod own_files;
 mod plan;
 mod promise;
 pub mod quota;
+pub mod raise;
 mod recovery;
 mod rehearsal;
 mod replaced;
@@ -100,6 +101,8 @@ pub struct Settings {
     pub min_lease_ttl_s: i64,
     /// `--raft-log-compression`, unless it is `auto`.
     pub log_compression: Option<bool>,
+    /// `--assume-no-copy`.
+    pub assumes_no_copy: bool,
 }
 
 impl Settings {
@@ -151,6 +154,7 @@ pub struct Unstarted {
     identity: Identity,
     opened: Opened,
     storage: Storage,
+    is_sole_copy: bool,
 }
 
 impl Unstarted {
@@ -169,6 +173,7 @@ impl Unstarted {
             cluster,
             min_lease_ttl_s,
             log_compression: _,
+            assumes_no_copy,
         } = settings;
         let forces = cluster.force_new || log.is_forcing();
         let open = |log: &mut Log| -> Result<Opened, DiskError> {
@@ -183,6 +188,7 @@ impl Unstarted {
         };
         cluster.check_learners(opened.machine.members().learners())?;
         Ok(Self {
+            is_sole_copy: !assumes_no_copy && raise::is_sole_copy(data_dir, &log, identity.member),
             log,
             identity,
             opened,
@@ -208,8 +214,12 @@ impl Unstarted {
         let Self {
             mut log,
             identity,
-            opened: Opened { engines, machine },
+            opened: Opened {
+                engines,
+                mut machine,
+            },
             storage,
+            is_sole_copy,
         } = self;
         let Storage {
             engine: _,
@@ -228,6 +238,9 @@ impl Unstarted {
             engines.tidy()?;
         }
         let incarnation = begin(data_dir, &engines, &mut log, applied, checkpoint_interval)?;
+        if is_sole_copy {
+            raise::mark(&data_dir.store, &log, &mut machine)?;
+        }
         let private_key = log.private_key_or(rand::random())?;
         identity::record(&data_dir.store, &log, machine.members());
         restore::note_started(&data_dir.store);
@@ -268,7 +281,7 @@ fn report_cache(options: &EngineOptions) {
     );
 }
 
-/// `--force-new-cluster`, if it would change anything. `open` opens the storage.
+/// `--force-new-cluster`. `open` opens the storage.
 fn open_forced(
     open: impl Fn(&mut Log) -> Result<Opened, DiskError>,
     log: &mut Log,
@@ -276,8 +289,10 @@ fn open_forced(
     cluster: &Cluster,
 ) -> Result<Opened, DiskError> {
     force::refuse_after_restore(log)?;
-    let opened = open(log)?;
+    let mut opened = open(log)?;
     if !force::is_needed(log, &opened.machine, identity.member) {
+        // The data of a single member may be from a snapshot of its volume, which no start can detect.
+        raise::mark(store, log, &mut opened.machine)?;
         return Ok(opened);
     }
     let urls = cluster.advertise_peer_urls.to_strings();
@@ -435,7 +450,7 @@ fn begin(
         data_dir.allow_compression()?;
     }
     let incarnation = log.begin_incarnation(
-        rusd_proto::Incarnation::ADDRESS_LIMITS_MARK | u64::from(rand::random::<u32>()),
+        rusd_proto::Incarnation::RAISE_MARK | u64::from(rand::random::<u32>()),
     )?;
     if is_full {
         let durable = engines.engine().persist().map_err(DiskError::from);

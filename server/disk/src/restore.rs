@@ -15,8 +15,11 @@ use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::ClusterId;
 use rusd_raft::log::Truncated;
 use rusd_raft::{Bootstrap, Identity, Log, LogConfig};
+use rusd_state::raise::RECORD as RAISE_MARK;
 use rusd_storage::LogPosition;
-use rusd_storage::engine::{Engine, EngineDir, EngineKind, EngineOptions, SmallFile, replace_file};
+use rusd_storage::engine::{
+    Engine, EngineDir, EngineKind, EngineOptions, SmallFile, Tree, replace_file,
+};
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -310,6 +313,9 @@ impl Restoring {
         members: Vec<Member>,
         LogPosition { index, term }: LogPosition,
     ) -> Result<(), OfflineError> {
+        if self.engine().get(&Tree::Meta.key(RAISE_MARK))?.is_some() {
+            super::raise::require_format(&self.dir.store)?;
+        }
         self.engine().close()?;
         replace_file(&self.dir.store, UNSTARTED, b"").map_err(OfflineError::at(&self.dir.store))?;
         let mut log = Log::open(LogConfig::new(&self.dir.log))?;

@@ -89,7 +89,7 @@ macro_rules! table {
 table! {
 //                 name             place      trust         restore force   revert
     LOCK           "LOCK"           Member     Lock          Written Written Absent;
-    FORMAT         "FORMAT"         Member     TwinOrVersion Written Kept    Absent;
+    FORMAT         "FORMAT"         Member     TwinOrVersion Written Written Absent;
     RESTORING      "RESTORING"      Member     Marker        Absent  Absent  Absent;
     READ_LEASE     "READ_LEASE"     Member     Marker        Absent  Reset   Kept;
     INCARNATION    "INCARNATION"    Member     Trailer       Absent  Kept    Written;

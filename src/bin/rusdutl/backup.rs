@@ -237,8 +237,7 @@ fn restore_directory(args: Args<'_>) -> Result {
         provenance.note_archive(Provenance::archive_id(location));
         dir.note_origin(restored.claim.cluster)?;
         dir.note_provenance(provenance)?;
-        let discarded = cluster.discards(&archive, restored.point.revision)?;
-        Ok((restored.machine, discarded))
+        Ok((restored.machine, cluster.bump_for(&archive)?))
     })
 }
 

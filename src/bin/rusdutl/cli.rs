@@ -160,7 +160,7 @@ fn restore() -> Command {
 }
 
 /// The flags that describe a member of a new cluster.
-pub fn restore_flags() -> [Arg; 10] {
+pub fn restore_flags() -> [Arg; 11] {
     [
         dir(
             "data-dir",
@@ -188,11 +188,15 @@ pub fn restore_flags() -> [Arg; 10] {
         .value_parser(str::parse::<Urls>),
         flag(
             "bump-revision",
-            "Increase the revision by this amount; needs --mark-compacted; 0 keeps the revision and the history \
-             [default: 1000000000 with --mark-compacted, or a multiple that passes the archive's revisions]",
+            "Increase the revision by at least this amount; needs --mark-compacted; 0 keeps the revision and the \
+             history [default: the cluster raises the revision by the clock]",
         )
         .value_parser(unsigned),
         switch("mark-compacted", "Mark the bumped revision as compacted"),
+        switch(
+            "exact-revision",
+            "Add exactly --bump-revision, for a member beside those that etcdutl has restored",
+        ),
         flag("initial-memory-map-size", "No effect: no file is mapped")
             .value_parser(|text: &str| unsigned(text).or_else(|_| rusd_proto::units::size(text))),
     ]

@@ -12,6 +12,9 @@ use std::path::PathBuf;
 const REVERTED: [&str; 3] = ["reverted", "reverted", "Reverted"];
 const QUOTA: [&str; 3] = ["quotaNeeded", "quota needed", "Quota needed"];
 
+const GAPS: &str = "A recovery has skipped revisions, and etcd does not refuse a watch or a read at them. Restart any \
+                    client that has not connected since that recovery.\n";
+
 /// A finished revert.
 struct Done {
     /// Which etcd to start.
@@ -20,19 +23,27 @@ struct Done {
     kept: [PathBuf; 2],
     /// None if the run has resumed another.
     need: Option<Need>,
+    /// Whether the history has revisions that a recovery has skipped.
+    has_gaps: bool,
 }
 
 pub fn run(args: Args<'_>) -> Result {
     let path = data_dir(args).display();
     let done = revert(args).map_err(|error| format!("cannot revert {path}: {error}"))?;
-    let Some(Done { etcd, kept, need }) = done else {
+    let Some(Done {
+        etcd,
+        kept,
+        need,
+        has_gaps,
+    }) = done
+    else {
         let said = format!("nothing to do: {path} is a data directory of etcd");
         return print(args, &[Field::new(REVERTED, false)], Some(said));
     };
     let kept = kept.map(|kept| shell::pattern(std::path::absolute(&kept).unwrap_or(kept)));
     let kept = kept.join(" ");
     let advice = need.as_ref().map(|need| format!("{}.\n", need.advice()));
-    let advice = advice.unwrap_or_default();
+    let advice = advice.unwrap_or_default() + if has_gaps { GAPS } else { "" };
     let said = format!(
         "{path} is now a data directory of etcd. With the member's flags, start {etcd}.\n{advice}\
          Once etcd serves, delete rusd's files: rm -r {kept}"
@@ -54,7 +65,7 @@ fn revert(args: Args<'_>) -> Result<Option<Done>> {
     let Some(revert) = opened? else {
         return Ok(None);
     };
-    let (mut etcd, mut need) = ("etcd".to_owned(), None);
+    let (mut etcd, mut need, mut has_gaps) = ("etcd".to_owned(), None, false);
     if revert.is_committed() {
         events::info("resuming an interrupted revert", &[]);
     } else {
@@ -75,6 +86,7 @@ fn revert(args: Args<'_>) -> Result<Option<Done>> {
             ("quota-needed", needed.quota_bytes.into()),
         ];
         events::info("writing etcd's files", &fields);
+        has_gaps = checked.has_gaps();
         etcd = format!("etcd {}", checked.releases);
         need = Some(needed);
         with_progress("writing", Some(bytes), |progress| {
@@ -82,7 +94,12 @@ fn revert(args: Args<'_>) -> Result<Option<Done>> {
         })?;
     }
     let kept = revert.switch()?;
-    Ok(Some(Done { etcd, kept, need }))
+    Ok(Some(Done {
+        etcd,
+        kept,
+        need,
+        has_gaps,
+    }))
 }
 
 /// Refuses a backend that exceeds the quota which is given or recorded. An unknown quota is no reason to refuse.

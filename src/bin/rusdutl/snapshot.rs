@@ -1,6 +1,6 @@
 //! The commands that read a snapshot, or a data directory as if it were one.
 
-use crate::bump::{self, Bump};
+use crate::bump;
 use crate::cli::Args;
 use crate::output::{Field, print, size, with_progress};
 use crate::quota::Need;
@@ -8,18 +8,18 @@ use crate::source::{HashCheck, Source, at};
 use crate::{Result, events, mark};
 use rusd_backup_archive::Archive;
 use rusd_disk::Restoring;
-use rusd_etcd_files::{Checksum, Export, Image, Status, refound, snapshot_of};
+use rusd_etcd_files::{Bump, Checksum, Export, Image, Status, refound, snapshot_of};
 use rusd_proto::derived_ids;
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::{ClusterId, MemberId};
 use rusd_settings::InitialCluster;
 use rusd_state::StateMachine;
-use rusd_storage::At;
+use rusd_state::raise::count_keys;
 use rusd_storage::engine::EngineOptions;
+use rusd_storage::{At, ReadAt};
 use std::env::temp_dir;
 use std::fs::File;
 use std::io::Write;
-use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 
 const HASH: [&str; 3] = ["hash", "hash", "Hash"];
@@ -81,7 +81,7 @@ fn restore_source(args: Args<'_>) -> Result {
             snapshot of one with `rusdutl snapshot export`, and restore that everywhere".into());
     }
     cluster.restore(args, args.get::<PathBuf>("SOURCE")?, |dir, scratch| {
-        Ok((source.load(dir.engine(), scratch)?, 0))
+        Ok((source.load(dir.engine(), scratch)?, cluster.bump))
     })
 }
 
@@ -95,7 +95,7 @@ pub struct NewCluster {
 
 impl NewCluster {
     pub fn of(args: Args<'_>) -> Result<Self> {
-        let bump = Bump::of(args)?;
+        let bump = bump::of(args)?;
         let (members, cluster, own) = founders(args)?;
         Ok(Self {
             members,
@@ -109,22 +109,24 @@ impl NewCluster {
         self.members.len() == 1
     }
 
-    /// How many revisions of an archive the bump must pass, if `revision` is restored.
-    pub fn discards(&self, archive: &Archive<'_>, revision: i64) -> Result<u64> {
-        let forming = (!self.is_single()).then_some(self.cluster);
-        match self.bump {
-            Bump::Default => bump::discarded(archive, revision, forming),
-            Bump::Given(_) => Ok(0),
-        }
+    /// The bump for a restore from an archive. By default the cluster passes the archive's highest revision.
+    pub fn bump_for(&self, archive: &Archive<'_>) -> Result<Bump> {
+        let Bump::Default { .. } = self.bump else {
+            return Ok(self.bump);
+        };
+        let reached = archive.revision_reached().map_err(|error| {
+            format!("cannot find the archive's highest revision: {error}. Give --bump-revision and --mark-compacted")
+        })?;
+        Ok(Bump::Default { reached })
     }
 
     /// Creates this member's data directory. `load` fills its engine, and may use the directory that it is given. It
-    /// also returns how many revisions are known to have followed that state.
+    /// also returns the bump for that source.
     pub fn restore(
         &self,
         args: Args<'_>,
         source: &Path,
-        load: impl FnOnce(&Restoring, &Path) -> Result<(StateMachine, u64)>,
+        load: impl FnOnce(&Restoring, &Path) -> Result<(StateMachine, Bump)>,
     ) -> Result {
         let (members, cluster, own) = (self.members.clone(), self.cluster, self.own);
         let (path, wal_dir) = (&data_dir(args)?, args.path("wal-dir"));
@@ -133,12 +135,15 @@ impl NewCluster {
         let map_bytes = args.optional("initial-memory-map-size").copied();
         let logged = events::restore_fields(source, path, wal_dir, map_bytes);
         events::info("restoring snapshot", &logged);
-        let filled = load(&dir, &path.join("member")).and_then(|(machine, discarded)| {
+        let filled = load(&dir, &path.join("member")).and_then(|(machine, bump)| {
             events::info("Trimming membership information from the backend...", &[]);
-            let (keys, bump) = (machine.sizes().keys, self.bump.amount(discarded));
-            Ok((keys, bump, refound(machine, members.clone(), bump)?))
+            let (keys, amount) = (
+                count_keys(machine.keys()),
+                bump.amount(machine.keys().revision()),
+            );
+            Ok((keys, amount, refound(machine, members.clone(), bump)?))
         });
-        let (keys, bump, standing) = match filled {
+        let (keys, amount, standing) = match filled {
             Ok(filled) => filled,
             Err(error) => {
                 // What stays is marked as unfinished.
@@ -149,8 +154,8 @@ impl NewCluster {
         with_progress("syncing", None, |_| {
             dir.finish(cluster, own, members.clone(), standing.applied)
         })?;
-        if let Some(bump) = bump {
-            events::bumped(standing.revision.0, bump.get());
+        if amount > 0 {
+            events::bumped(standing.revision.0, amount);
         }
         events::added_members(cluster, members);
         events::info("restored snapshot", &logged);
@@ -161,11 +166,11 @@ impl NewCluster {
             Field::new(KEYS, keys),
             Field::new(["memberId", "member", "Member"], own.to_string()),
             Field::new(["clusterId", "cluster", "Cluster"], cluster.to_string()),
-            Field::new(BUMP, bump.map_or(0, NonZeroU64::get)),
+            Field::new(BUMP, amount),
         ];
         let said = format!(
             "restored {keys} keys at revision {revision} to {path}: member {own} of cluster {cluster}\n{}",
-            bump::describe(bump)
+            bump::describe(self.bump, amount)
         );
         print(args, &fields, Some(said))
     }
@@ -219,7 +224,7 @@ impl SnapshotFile {
 
     /// Creates the file, whole or not at all, and prints the result.
     pub fn save(&self, args: Args<'_>, machine: &StateMachine) -> Result {
-        let (path, dir, keys) = (&self.0, self.dir(), machine.sizes().keys);
+        let (path, dir, keys) = (&self.0, self.dir(), count_keys(machine.keys()));
         let create = || tempfile::NamedTempFile::with_prefix_in("rusdutl-", dir);
         let mut file = rusd_command_line::delete_at_signal(None, create).map_err(at(dir))?;
         let rewritten_bytes = write_snapshot(machine, args.optional("target-version"), &mut file)?;

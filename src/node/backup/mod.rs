@@ -29,6 +29,7 @@ use rusd_messages::{Clock, Index, MemberStatus, MemoryBudget, Port, Reply, Stop,
 use rusd_mvcc::Publications;
 use rusd_peer::{Archives, Peers};
 use rusd_raft::log::reader::LogReader;
+use rusd_state::raise::RaiseView;
 use rusd_storage::ReadAt;
 use std::io;
 use std::path::PathBuf;
@@ -49,13 +50,16 @@ pub(super) struct BackupParts {
 }
 
 /// The backup's part of the disk, taken before the actors get the rest. None without `--backup-url`.
-pub(super) struct Prepared(Option<(BackupParts, Config, LogReader, PathBuf, Placement)>);
+pub(super) struct Prepared(
+    Option<(BackupParts, Config, LogReader, PathBuf, Placement)>,
+    RaiseView,
+);
 
 /// The ports of the running actor. None without `--backup-url`.
 pub(super) struct Running(Option<Ports>, Arc<Archives>);
 
 pub(super) fn prepare(parts: Option<BackupParts>, disk: &Disk, data_dir: &DataDir) -> Prepared {
-    Prepared(parts.map(|parts| {
+    let prepared = parts.map(|parts| {
         let config = Config {
             member: disk.identity.member.0,
             cluster: disk.identity.cluster.0,
@@ -74,7 +78,8 @@ pub(super) fn prepare(parts: Option<BackupParts>, disk: &Disk, data_dir: &DataDi
             data_dir.store.clone(),
             placement,
         )
-    }))
+    });
+    Prepared(prepared, disk.machine.raise_view())
 }
 
 impl Prepared {
@@ -117,6 +122,7 @@ impl Prepared {
             placement,
             more_identities: identities,
             archives: archives.clone(),
+            raise: self.1,
         };
         if let Some(last) = member.log.last_index() {
             member.amend(&|it| it.limit_to(last.0));
@@ -174,6 +180,7 @@ struct LiveMember {
     placement: Placement,
     more_identities: Vec<PathBuf>,
     archives: Arc<Archives>,
+    raise: RaiseView,
 }
 
 /// Sends a request to an actor and blocks for the reply.
@@ -217,6 +224,9 @@ impl Member for LiveMember {
         let is_in_log = applied <= self.status.raft.committed().0;
         let published = self.publications.published.load();
         let lower = published.members.iter().filter(|it| it.id < self.id);
+        // A timeline begins only under a leader. One that began before the raise would span the revisions of others.
+        let is_raise_due = self.raise.load().due().is_some();
+        let leader = self.status.raft.leader().filter(|_| !is_raise_due);
         Sample {
             mark: Mark {
                 index: if is_in_log { applied } else { 0 },
@@ -226,7 +236,7 @@ impl Member for LiveMember {
                 since_ms: 0,
             },
             log_begins_after: self.log.begins_after().map_or(applied, |index| index.0),
-            leader: self.status.raft.leader().map(|leader| leader.0),
+            leader: leader.map(|leader| leader.0),
             members: published.members.len() as u64,
             rank: lower.count() as u64,
         }

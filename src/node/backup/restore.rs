@@ -8,17 +8,13 @@ use rusd_backup_archive::{
     Target, Tie, Tip, time,
 };
 use rusd_disk::Restoring;
-use rusd_etcd_files::refound;
+use rusd_etcd_files::{Bump, refound};
 use rusd_proto::derived_ids;
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::ids::{ClusterId, MemberId};
 use rusd_settings::{Config, StorageEngine};
 use rusd_storage::engine::EngineKind;
-use std::num::NonZeroU64;
 use tracing::{info, warn};
-
-/// Raises the revision beyond any that the lost members may have returned, so that every watcher starts again.
-const BUMP: u64 = 1_000_000_000;
 
 const NOT_SOLE: &str = "it needs a new single-member cluster: list only this member in --initial-cluster, set \
                         --auto-membership, or restore each member with `rusdutl backup restore`";
@@ -267,13 +263,7 @@ fn restore(
             Some(agreed) => (agreed.last_timeline, agreed.revision_reached),
             None => (newest, archive.revision_reached()?),
         };
-        // An earlier restore may have served revisions of which the archive has only the first.
-        let skipped = u64::try_from(reached - point.revision).unwrap_or(0);
-        let standing = refound(
-            machine,
-            plan.members.clone(),
-            NonZeroU64::new(skipped + BUMP),
-        )?;
+        let standing = refound(machine, plan.members.clone(), Bump::Default { reached })?;
         let start = Point {
             index: standing.applied.index,
             time_ms: earlier_clock_ms(store).max(end_ms + 1),

@@ -241,7 +241,8 @@ func TestRevertSurvivesAKillAtEveryCall(t *testing.T) {
 			_, staged := os.Stat(dir + "/data/member/snap/db.staged")
 			isRusds := strings.Contains(string(format), "rusd data format")
 			if isRusds {
-				m := rusd.start(t, dir, "--report-version=3.5.21")
+				// The copy stands for the original, whose revision a start would not raise.
+				m := rusd.start(t, dir, "--report-version=3.5.21", "--assume-no-copy")
 				equal(t, "rusd's state", m.State(t)+m.ids(t), want)
 				m.Kill()
 			} else if len(format) > 0 {

@@ -27,6 +27,10 @@ func TestMigrationOfMountPoints(t *testing.T) {
 		}
 		h.Check(t, os.WriteFile(data+"/FORMAT", []byte("rusd data format 1\n"), 0o600))
 		h.Check(t, os.RemoveAll(data+"/member"))
+		// Format 1 had no witness, which would show that the files are copies.
+		for _, part := range []string{"/log", "/store"} {
+			h.Check(t, os.Remove(data+part+"/SYNCED"))
+		}
 		for range 2 {
 			h.Check(t, srv.Respawn())
 			expect(t, srv, map[string]int64{"k": put.Header.Revision})

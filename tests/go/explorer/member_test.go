@@ -24,11 +24,13 @@ const largeDisk = 2 << 30
 // member is one host, with its disk, its clock and its server.
 type member struct {
 	*h.Member
-	host    int
-	volume  *namespace.Volume
-	size    uint64
-	dataDir string
-	isEtcd  bool
+	// keepsRevision is for a single member on a copy. The model measures what it has lost by its revision.
+	keepsRevision bool
+	host          int
+	volume        *namespace.Volume
+	size          uint64
+	dataDir       string
+	isEtcd        bool
 	// hasForgotten says that it has no record of the backup's timeline, after a revert, an empty disk or a late adoption.
 	hasForgotten bool
 	// hasJoined selects --initial-cluster-state=existing.
@@ -143,6 +145,7 @@ func (w *world) flags(m *member) []string {
 		add(c.has("encryption") && (verifies || c.has("restore-if-empty")), "--backup-identity="+w.identity)
 		add(c.has("restore-if-empty"), "--restore-if-empty")
 	}
+	add(m.keepsRevision, "--assume-no-copy")
 	// An odd flag without a value takes the usual one away.
 	for _, odd := range m.odd {
 		name, _, hasValue := strings.Cut(odd, "=")

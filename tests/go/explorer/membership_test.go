@@ -102,6 +102,9 @@ func (w *world) loseQuorum(t turn) {
 	if !w.isCalm() || !w.mayDamage(t.m) {
 		return
 	}
+	// The model must know the last revision before the one that the forced member raises it to.
+	w.stopTraffic()
+	h.Check(w.t, eventually(patience, func() error { return w.followAt(t.m) }))
 	lost := slices.DeleteFunc(slices.Clone(w.members), func(m *member) bool { return m == t.m })
 	for _, m := range lost {
 		m.kill()
@@ -120,6 +123,15 @@ func (w *world) loseQuorum(t turn) {
 	t.m.odd = []string{"--force-new-cluster=true"}
 	w.start(t.m)
 	t.m.odd = nil
+	var raised int64
+	h.Check(w.t, eventually(patience, func() (err error) {
+		raised, err = revisionAt(w.within(attempt), t.m.Conn)
+		return err
+	}))
+	if raised <= w.model.reached {
+		w.abort(2, "a forced recovery reuses revisions", "it serves revision %d after %d", raised, w.model.reached)
+	}
+	w.model.skip(raised)
 	t.m.stop()
 	w.start(t.m)
 	w.admitAll(nil)

@@ -24,7 +24,7 @@ type model struct {
 	// events are complete through the revision reached.
 	events  []*mvccpb.Event
 	reached int64
-	// bumps are the revisions that restores have skipped.
+	// bumps are the revisions that restores and forced recoveries have skipped.
 	bumps []bump
 	// moments are times at which all clocks were right.
 	moments []time.Time
@@ -159,40 +159,31 @@ func (m *model) rewind(revision, continues int64) {
 	}
 }
 
+// skip notes that a forced recovery has raised the revision.
+func (m *model) skip(raised int64) {
+	m.bumps, m.reached = append(m.bumps, bump{raised, raised - m.reached}), raised
+}
+
 // check gives the calls through the revision reached to the history checker, without the gaps that bumps have left.
 func (m *model) check() error {
-	renumber := func(revision int64) int64 {
-		gaps := int64(0)
-		for _, b := range m.bumps {
-			if revision >= b.to {
-				gaps += b.by
-			}
-		}
-		return revision - gaps
-	}
-	visit := func(name string, value protoreflect.Value) protoreflect.Value {
-		if strings.HasSuffix(name, "revision") {
-			return protoreflect.ValueOfInt64(renumber(value.Int()))
-		}
-		return value
-	}
 	var record h.Record
 	for _, c := range m.calls {
-		own := &h.Call{Member: c.Member, Request: rewrite(proto.CloneOf(c.Request), visit), StartUs: c.StartUs}
+		own := &h.Call{Member: c.Member, Request: c.Request, StartUs: c.StartUs}
 		if c.Reply != nil && c.Revision <= m.reached {
-			own.EndUs, own.Revision, own.Reply = c.EndUs, renumber(c.Revision), rewrite(proto.CloneOf(c.Reply), visit)
+			own.EndUs, own.Revision, own.Reply = c.EndUs, c.Revision, c.Reply
 		}
 		record.Calls = append(record.Calls, own)
 	}
-	for _, e := range m.events {
-		record.History = append(record.History, rewrite(proto.CloneOf(e), visit))
+	record.History = m.events
+	for _, b := range slices.Backward(m.bumps) {
+		record = record.WithoutGap(b.to-b.by, b.to)
 	}
 	return record.Check()
 }
 
 // digest replaces each long value, and the end of each long key, in a message by its length and its hash.
 func digest[M proto.Message](message M) M {
-	return rewrite(message, func(name string, value protoreflect.Value) protoreflect.Value {
+	return h.Rewrite(message, func(name string, value protoreflect.Value) protoreflect.Value {
 		if name == "value" && len(value.Bytes()) > 32 {
 			return protoreflect.ValueOfBytes(fmt.Appendf(nil, "#%d %.8x", len(value.Bytes()), sha256.Sum256(value.Bytes())))
 		}
@@ -214,23 +205,4 @@ func sizeOf(kv *mvccpb.KeyValue) int {
 		fmt.Sscan(end, &keySize)
 	}
 	return size + keySize + 64
-}
-
-// rewrite changes the scalar fields of a message and of all messages in it.
-func rewrite[M proto.Message](message M, change func(string, protoreflect.Value) protoreflect.Value) M {
-	fields := message.ProtoReflect()
-	fields.Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
-		switch {
-		case field.Message() == nil:
-			fields.Set(field, change(string(field.Name()), value))
-		case field.IsList():
-			for i := range value.List().Len() {
-				rewrite(value.List().Get(i).Message().Interface(), change)
-			}
-		default:
-			rewrite(value.Message().Interface(), change)
-		}
-		return true
-	})
-	return message
 }

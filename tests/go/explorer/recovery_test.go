@@ -281,6 +281,7 @@ func (w *world) putBack(m *member) {
 	m.enlarge()
 	copyTree(m.intact, m.dataDir)
 	w.mayLose.Store(len(w.members) == 1)
+	m.keepsRevision = len(w.members) == 1
 }
 
 // makeRoom follows the runbook for NOSPACE.

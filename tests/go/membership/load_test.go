@@ -135,6 +135,9 @@ func (w *world) checkHistory(members ...*h.Member) {
 		for len(record.History) == 0 || record.History[len(record.History)-1].Kv.ModRevision < revision {
 			record.History = append(record.History, h.Need(stream.Recv())(w.t).Events...)
 		}
+		if w.raised > 0 {
+			record = record.WithoutGap(w.beforeRaise, w.raised)
+		}
 		if err := record.Check(); err != nil {
 			w.t.Fatalf("the history of %s: %v", m.Name, err)
 		}

@@ -71,6 +71,7 @@ func TestTwoWipedDisksNeedAForcedRecovery(t *testing.T) {
 	history := w.history(m...)
 	// After this, m3 has every acknowledged write.
 	w.checkHistory(m...)
+	w.beforeRaise = w.read(m[2]).Header.Revision
 	w.wipe(m[:2]...)
 	w.start(m[:2]...)
 	w.waits(m[0])
@@ -83,6 +84,9 @@ func TestTwoWipedDisksNeedAForcedRecovery(t *testing.T) {
 	w.stop(m[2])
 	w.startWith(m[2], "--force-new-cluster")
 	w.settle(m[2])
+	if w.raised = w.read(m[2]).Header.Revision; w.raised <= w.beforeRaise {
+		t.Fatalf("the forced member serves revision %d after %d", w.raised, w.beforeRaise)
+	}
 	w.stop(m[2])
 	w.startWith(m[2], "--force-new-cluster")
 	w.settle(m[2])

@@ -23,6 +23,8 @@ type world struct {
 	// logStart is where the output of each member's last start begins.
 	logStart map[*h.Member]int
 	load     *load
+	// The load's history has no revision between these two, if a recovery has raised the revision.
+	beforeRaise, raised int64
 }
 
 // newWorld reserves hosts and lists them all. It starts no member.

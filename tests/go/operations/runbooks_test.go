@@ -231,12 +231,21 @@ func (s *hosts) restoreSnapshot() {
 
 // restoreAll replaces the cluster for the nth time. It must then have only its first key, and a raised revision.
 func (s *hosts) restoreAll(heading string, n int) {
+	revision := func(command string) (revision int64) {
+		_, rest, _ := strings.Cut(s.etcdctl(1, command+" -w fields"), `"Revision" : `)
+		h.Need(fmt.Sscan(rest, &revision))(s.t)
+		return revision
+	}
+	before := revision("get /app/b")
 	s.follow("Stop every old member", 1, 2, 3)
 	s.set("TOKEN", fmt.Sprint("restore-", n))
 	s.follow(heading, 1, 2, 3)
 	s.startAll()
 	s.expect("first", 1, 2, 3)
-	contains(s.t, s.etcdctl(1, "put /app/b after-the-restore -w fields"), fmt.Sprintf(`"Revision" : %d000000`, n))
+	// The clock adds 100 revisions in a millisecond.
+	if after := revision("put /app/b after-the-restore"); after < max(before+1000, 1e12) {
+		s.t.Errorf("the restored cluster serves revision %d after %d", after, before)
+	}
 }
 
 func (s *hosts) restorePointInTime() {

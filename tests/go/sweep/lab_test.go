@@ -182,6 +182,10 @@ func (l *lab) logged(text string) bool { return strings.Contains(l.subject().Log
 
 func (l *lab) launch(m *member, flags ...string) {
 	own := []string{"--storage-engine=" + l.engine, "--raft-log-segment-bytes=1048576", "--engine-persist-interval=20ms"}
+	// Each trial runs on a copy of the seed. Only the scenario "copy" is about the raise of the revision that follows.
+	if len(l.members) == 1 {
+		own = append(own, "--assume-no-copy")
+	}
 	l.launchProgram(m, h.SubjectBin(), append(own, flags...))
 }
 

@@ -46,6 +46,9 @@ type scenario struct {
 
 const adopt, force = "--adopt-etcd-data", "--force-new-cluster"
 
+// raise lets a start find out that its files are a copy.
+const raise = "--assume-no-copy=false"
+
 const (
 	// The backup's temporary files have no names.
 	backupFiles  = `^archive|BACKUP_LINEAGE|RESTORED_FROM|rusd-|\(deleted\)`
@@ -68,6 +71,7 @@ var scenarios = []scenario{
 	{name: "defragment", prepare: killed, run: defragments, check: recovers(), shows: "finished defragmentation"},
 	{name: "force", prepare: survivor, run: starts(force), check: recovers(force), shows: "forcing restart member",
 		always: `sled EIO pread .*1-sled/db #4$`},
+	{name: "copy", prepare: killed, run: starts(raise), check: recovers(raise), shows: "raised the revision", except: engines[1:]},
 	{name: "adopt", prepare: ofEtcd, run: starts(adopt), check: recovers(adopt), shows: "adopted etcd's data"},
 	{name: "resume-adoption", prepare: interrupted(ofEtcd, starts(adopt)), run: starts(adopt), check: recovers(adopt),
 		shows: "finishing the interrupted adoption", isResumed: true},

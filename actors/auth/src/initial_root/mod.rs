@@ -16,20 +16,13 @@ pub use password::{RootPassword, is_initial_hash};
 
 use bytes::Bytes;
 
-/// By default, a restore raises the revision by a multiple of this.
-const RESTORE_STEP: i64 = 1_000_000_000;
-
 /// What a member has applied.
 #[derive(Clone, Default)]
 pub struct Facts {
     /// Whether this includes all that was committed when the member last read or proposed.
     pub is_current: bool,
-    /// The store's revision.
-    pub revision: i64,
-    /// The revision at which the history begins.
-    pub compacted: i64,
-    /// Whether a key exists.
-    pub has_keys: bool,
+    /// Whether no key was ever written. A backup or a copy can be made before the first step.
+    pub never_had_keys: bool,
     /// Whether authentication is enabled.
     pub is_enabled: bool,
     /// 1, plus the changes of users and roles. `auth disable` counts, and `auth enable` does not.
@@ -59,14 +52,6 @@ pub enum Step {
     Refuse,
 }
 
-impl Facts {
-    /// A backup can begin before the first step, and its restore raises the revision.
-    fn never_had_keys(&self) -> bool {
-        let is_restored = self.compacted == self.revision && self.revision % RESTORE_STEP == 1;
-        self.revision == 1 || is_restored && !self.has_keys
-    }
-}
-
 /// Chooses the next step. `password` is None if the file is unusable. This may take the time of one bcrypt hash.
 ///
 /// A store that is in use never becomes new again. So only a proposal or a refusal needs current facts.
@@ -80,7 +65,7 @@ pub fn next_step(facts: &Facts, password: Option<&RootPassword>) -> Step {
     };
     let is_begun = facts.root_hash.as_deref().is_some_and(is_initial_hash);
     match (&facts.root_hash, password) {
-        _ if !is_begun && !facts.never_had_keys() => Step::ServeOpen,
+        _ if !is_begun && !facts.never_had_keys => Step::ServeOpen,
         _ if !facts.is_current => Step::Read,
         // Whichever file that password came from, giving up would leave the cluster open.
         _ if is_begun => step,

@@ -19,7 +19,7 @@ fn by_hand(text: &str) -> Option<Bytes> {
 fn store(revision: i64, auth_revision: u64, root_hash: Option<Bytes>, has_role: bool) -> Facts {
     Facts {
         is_current: true,
-        revision,
+        never_had_keys: revision == 1,
         auth_revision,
         root_hash,
         root_has_role: has_role,
@@ -73,7 +73,6 @@ fn only_an_initial_hash_has_the_mark() {
 #[test]
 #[rustfmt::skip]
 fn only_a_new_store_is_changed() {
-    let restored = |revision, has_keys| Facts { compacted: revision, has_keys, ..store(revision, 1, None, false) };
     let enabled = Facts { is_enabled: true, ..store(1, 3, initial("b"), true) };
     // The steps with the password "a", without a password, and with facts that may be outdated.
     let open = [ServeOpen; 3];
@@ -92,10 +91,6 @@ fn only_a_new_store_is_changed() {
         ("root by hand, and keys", store(2, 3, by_hand("a"), true), open),
         ("another password", store(1, 3, by_hand("b"), true), [ServeOpen, Refuse, Read]),
         ("no password", store(1, 2, Some(Bytes::new()), false), [ServeOpen, Refuse, Read]),
-        ("restored, new", restored(2_000_000_001, false), [AddRoot, Refuse, Read]),
-        ("restored, with keys", restored(1_000_000_001, true), open),
-        ("restored, emptied", restored(1_000_000_003, false), open),
-        ("emptied and compacted", restored(3, false), open),
     ] {
         let (outdated, own) = (Facts { is_current: false, ..facts.clone() }, password("a"));
         let found = [(&facts, Some(&own)), (&facts, None), (&outdated, Some(&own))];

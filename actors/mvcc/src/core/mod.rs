@@ -338,6 +338,10 @@ impl Core {
         if applied.unlisted_deletes() > 0 {
             return self.note_bulk_revision(revision, &applied.changes, outbox);
         }
+        // A raise has no events. Watchers cross its gap by reading the history.
+        if applied.changes.is_empty() {
+            outbox.revisions = None;
+        }
         // Looked at once: a revision's events all have their previous records looked up, or none.
         let with_previous = self.hub.wants_previous();
         if outbox.revisions.is_some() {

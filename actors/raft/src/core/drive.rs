@@ -7,6 +7,7 @@ use crate::log::Append;
 use crate::log::tail::size_of;
 use raft::eraftpb::{Entry, Message, MessageType};
 use rusd_messages::{Index, MemberId, Role, RoleChanged, Term};
+use rusd_proto::Incarnation;
 
 /// Joins adjacent sends, so that each connection is written once for them.
 fn push_send(effects: &mut Vec<Effect>, mut messages: Vec<Message>) {
@@ -165,6 +166,9 @@ impl Core {
     /// The host's duties around one ready.
     fn handle_ready(&mut self, effects: &mut Vec<Effect>) {
         self.address_messages();
+        self.gate.withhold_raises(self.snapshot_index(), |peer| {
+            (self.vetting.addressee(peer)).is_some_and(Incarnation::knows_raises)
+        });
         let mut ready = self.gate.ready();
         self.newest_ready = ready.number;
         self.note_leadership();

@@ -46,7 +46,7 @@ impl Core {
     }
 
     /// A snapshot has at least this entry.
-    fn snapshot_index(&self) -> Index {
+    pub(super) fn snapshot_index(&self) -> Index {
         self.applied.min(self.gate.persisted_through())
     }
 

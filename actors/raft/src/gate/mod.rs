@@ -35,6 +35,7 @@ mod fork;
 mod membership;
 mod processes;
 mod promise;
+mod raises;
 mod reads;
 mod ready;
 mod receipts;

@@ -4,6 +4,7 @@
 
 mod flow;
 mod processes;
+mod raises;
 
 use crate::common::{PEER_PROCESS, admitted_core, core_config};
 use crate::disk;

@@ -16,6 +16,7 @@ mod peers;
 mod refusals;
 mod requests;
 mod resources;
+mod revisions;
 mod settings;
 mod sickness;
 mod space;
@@ -112,7 +113,10 @@ const CHECKS: [(&str, Check); 26] = [
     ("rate-limits", requests::rate_limits),
     ("errors", requests::errors),
     ("peer-urls", peer_urls::listening),
-    ("data", data::agreement),
+    ("data", |cluster, found| {
+        data::agreement(cluster, found);
+        revisions::may_repeat(cluster, found);
+    }),
     ("versions", settings::versions),
     ("patches", adoption::patches),
     ("settings", settings::differences),

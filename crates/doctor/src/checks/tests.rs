@@ -1,4 +1,5 @@
 mod links;
+mod revisions;
 mod routine;
 mod trust;
 

@@ -152,7 +152,10 @@ impl History {
         let last = std::mem::replace(&mut self.last, next);
         let of_same = next.main == last.main && next.sub == last.sub.saturating_add(1);
         let of_next = next.main.0 == last.main.0.saturating_add(1) && next.sub == 0;
-        let damage = if !of_same && !of_next {
+        let damage = if value.is_empty() && next.sub == 0 {
+            // rusd has raised the revision, before a revert or beside this member.
+            return Ok(());
+        } else if !of_same && !of_next {
             format!("the records between revision {last} and {next} are missing")
         } else if value.is_empty() {
             format!("the record of revision {next} is empty")

@@ -13,6 +13,7 @@ mod count;
 pub mod delete;
 pub mod events;
 pub mod footprint;
+pub mod gaps;
 pub mod listing;
 mod page;
 pub mod prefetch;

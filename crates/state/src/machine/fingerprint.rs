@@ -23,6 +23,10 @@ impl StateMachine {
         sum.add(b"alarms", &digest.alarms.sum.to_be_bytes());
         sum.add(b"auth", &digest.auth.sum.to_be_bytes());
         sum.add(b"policies", &self.policies.load().encode());
+        // Release 2.0.0 and `etcdutl` set no mark, and their members must not pass for marked ones.
+        if self.raising.state.due().is_some() {
+            sum.add(b"raise", b"");
+        }
         Ok((sum.sum as u64).max(1))
     }
 }

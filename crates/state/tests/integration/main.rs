@@ -8,6 +8,7 @@ mod determinism;
 mod fingerprint;
 mod model;
 mod policy;
+mod raise;
 mod scripts;
 mod show;
 mod unread;

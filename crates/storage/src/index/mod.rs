@@ -264,6 +264,10 @@ impl KeyIndex {
         is_leased: bool,
     ) {
         let shared = &self.view.shared;
+        // The empty records of raises have no version. Each follows the one before, as it did when it was written.
+        let raised = key.is_empty().then(|| self.view.tree.get(key)).flatten();
+        let raised = raised.filter(|slot| slot.is_alive() && alive.is_some());
+        let alive = (raised.map(|slot| (slot.create, slot.version + 1))).or(alive);
         let (create, version) = alive.unwrap_or((Revision(0), 0));
         self.view.tree.upsert(key, &mut |before| {
             shared.advance(before, revision, create, version, record_bytes, is_leased)

@@ -47,6 +47,7 @@ impl Loading {
         }
         let (record_bytes, is_leased) = (entry.record_bytes as usize, entry.lease.is_some());
         opened.last = opened.last.max(revision);
+        opened.gaps.note(revision.main, record_bytes == 0);
         opened.logical_bytes += bytes;
         opened.records += 1;
         if let Some(record) = opened.released(revision, alive.is_none(), record_bytes)

@@ -24,7 +24,7 @@
 //! results, `opened` reads what an engine holds, `shared` is what writer and readers have in common, `meta` what is
 //! stored about the store itself, and `embedded` is the store without a server. `read` knows none of its three readers:
 //! each implements `Readable`. `snapshot` is all of a store, for another one. `bulk` deletes very many keys, and `page`
-//! reads records in order for `history` and `hash`.
+//! reads records in order for `history` and `hash`. `gaps` raises the revision.
 
 mod bulk;
 mod census;
@@ -34,6 +34,7 @@ mod compaction_hash;
 mod crc;
 mod crc_cache;
 mod embedded;
+mod gaps;
 mod hash;
 mod history;
 mod indexed;
@@ -283,6 +284,7 @@ impl MvccStore {
             opened.compacted,
             options.ring_bytes,
         ));
+        *shared.gaps.write() = opened.gaps.found;
         let view = ReadView {
             shared: Arc::clone(&shared),
             index: opened.index.view().clone(),

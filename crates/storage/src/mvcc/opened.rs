@@ -5,13 +5,14 @@
 //!
 //! * each record is one that a store has written;
 //! * above the compacted revision, each revision up to the applied one has its records 0, 1, 2, ... without a gap:
-//!   compaction removes nothing there;
+//!   compaction removes nothing there. Only the empty record of a [raise](super::gaps) may follow a gap;
 //! * all that was read adds up to what the engine was last told to hold ([`Tally`]).
 
 use std::ops::ControlFlow;
 
 use rusd_proto::ids::Revision;
 
+use super::gaps::GapFinder;
 use super::memory::{IndexBuild, LEASED_KEY_BYTES, SLOT_BYTES};
 use super::meta::{self, Meta};
 use super::removal::Removal;
@@ -43,6 +44,7 @@ pub(super) struct Opened {
     /// The records in `index` that name a lease, and the bytes of their keys.
     leased: (u64, u64),
     pub(super) removal: Removal,
+    pub(super) gaps: GapFinder,
     pub(super) revision: Revision,
     pub(super) compacted: Revision,
     pub(super) logical_bytes: u64,
@@ -155,6 +157,7 @@ impl Opened {
             revision: meta.revision.max(compacted).max(FIRST_REVISION),
             compacted,
             removal: Removal::default(),
+            gaps: GapFinder::new(compacted),
             logical_bytes: 0,
             records: 0,
             last: RecordRevision {
@@ -272,12 +275,14 @@ impl Opened {
                 self.meta.revision
             )));
         }
-        if value.is_empty() && revision.main > self.compacted {
+        let is_raise = value.is_empty() && alive.is_some() && revision.sub == 0;
+        if value.is_empty() && !is_raise && revision.main > self.compacted {
             return Err(StorageError::Damaged(format!(
                 "the record of revision {revision} is empty"
             )));
         }
-        self.follow(revision)?;
+        self.follow(revision, is_raise)?;
+        self.gaps.note(revision.main, is_raise);
         let (name, is_leased) = (&value[fields.key], fields.lease != 0);
         match self.released(revision, alive.is_none(), value.len()) {
             _ if !self.has_index => {}
@@ -304,7 +309,7 @@ impl Opened {
     }
 
     /// Takes note of a record, which must be the next one if nothing may be missing before it.
-    fn follow(&mut self, next: RecordRevision) -> StorageResult<()> {
+    fn follow(&mut self, next: RecordRevision, is_raise: bool) -> StorageResult<()> {
         let last = std::mem::replace(&mut self.last, next);
         if next.main <= self.compacted {
             // The newest records of their keys: what lay between may be gone.
@@ -313,7 +318,7 @@ impl Opened {
         }
         let of_same = next.main == last.main && next.sub == last.sub.saturating_add(1);
         let of_next = next.main.0 == last.main.0.saturating_add(1) && next.sub == 0;
-        if of_same || of_next {
+        if of_same || of_next || is_raise {
             return Ok(());
         }
         Err(StorageError::Damaged(format!(

@@ -4,6 +4,7 @@
 //! written is likely to be read, and watchers that fell behind catch up from here without a scan.
 //!
 //! Every revision has at least one record, so the ring knows where each revision begins and finds a record in O(1).
+//! While the ring spans the gap of a [raise](super::gaps), it uses a binary search instead.
 //! The tombstones of bulk deletes are not among the records. They leave gaps in the sub revisions.
 
 use std::collections::VecDeque;
@@ -35,6 +36,8 @@ pub(super) struct Ring {
     /// For each revision from `first_main` on, the number of its first record, counted from the first ever pushed.
     starts: VecDeque<u64>,
     first_main: Revision,
+    /// The revision of the newest raise, or 0.
+    raised_to: Revision,
     /// In order. Each stays only until the engine has it, because it holds an old version of the index.
     bulk_deletes: VecDeque<Arc<BulkDelete>>,
     /// How many records have left.
@@ -52,6 +55,7 @@ impl Ring {
             records: VecDeque::new(),
             starts: VecDeque::new(),
             first_main: revision.next(),
+            raised_to: Revision(0),
             bulk_deletes: VecDeque::new(),
             popped: 0,
             bytes: 0,
@@ -65,15 +69,26 @@ impl Ring {
         self.first_main
     }
 
-    /// Adds the next revision.
+    /// The revision after the newest one.
+    fn next_main(&self) -> Revision {
+        let newest = self.records.back();
+        newest.map_or(self.first_main, |it| it.revision.main.next())
+    }
+
+    /// Adds the next revision, or the record of a raise.
     pub(super) fn push(&mut self, changes: &[Change]) {
-        debug_assert!(changes.first().is_some_and(|first| {
-            Some(first.revision.main.0)
-                == self
-                    .first_main
-                    .0
-                    .checked_add_unsigned(self.starts.len() as u64)
-        }));
+        match changes {
+            [raise] if raise.record.is_empty() => {
+                self.raised_to = raise.revision.main;
+                if self.records.is_empty() {
+                    self.first_main = self.raised_to;
+                }
+            }
+            _ => debug_assert_eq!(
+                changes.first().map(|first| first.revision.main),
+                Some(self.next_main())
+            ),
+        }
         self.starts
             .push_back(self.popped + self.records.len() as u64);
         for change in changes {
@@ -116,8 +131,12 @@ impl Ring {
         }
     }
 
-    /// Where the records of `main` begin; `None` if the ring does not have it.
+    /// Where the records of `main` begin; `None` if the ring does not have it. In a gap, where those after it begin.
     fn start_of(&self, main: Revision) -> Option<usize> {
+        if self.first_main < self.raised_to {
+            let at = self.records.partition_point(|it| it.revision.main < main);
+            return (main >= self.first_main && at < self.records.len()).then_some(at);
+        }
         let at = usize::try_from(main.0.checked_sub(self.first_main.0)?).ok()?;
         self.starts
             .get(at)
@@ -177,7 +196,6 @@ impl Ring {
             && !self.starts.is_empty()
         {
             self.starts.pop_front();
-            self.first_main = self.first_main.next();
             let next = self
                 .starts
                 .front()
@@ -189,6 +207,8 @@ impl Ring {
                 }
                 self.popped += 1;
             }
+            let oldest = self.records.front().map(|it| it.revision.main);
+            self.first_main = oldest.unwrap_or(self.first_main.next());
         }
     }
 
@@ -203,6 +223,10 @@ impl Ring {
         let (mut bytes, mut written_bytes) = (0, 0);
         for (at, record) in (self.popped..).zip(&self.records) {
             if record.revision.main != expected.main || at == self.popped {
+                assert!(
+                    record.revision.main <= expected.main.next() || record.event.is_empty(),
+                    "a gap in the ring without a raise"
+                );
                 expected = RecordRevision {
                     main: record.revision.main.max(self.first_main),
                     sub: 0,
@@ -231,10 +255,9 @@ impl Ring {
             "a revision without changes in the ring"
         );
         assert_eq!(bytes, self.bytes, "bytes of the ring");
-        let next = self.first_main.0 + self.starts.len() as i64;
         assert_eq!(
-            next,
-            newest.next().0,
+            self.next_main(),
+            newest.next(),
             "the ring ends at the newest revision"
         );
         assert!(

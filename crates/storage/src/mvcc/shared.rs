@@ -8,6 +8,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use rusd_proto::ids::Revision;
 
+use super::gaps::Gap;
 use super::kept_hashes::CompactionHashes;
 use super::pins::{Pins, ReadGuard};
 use super::ring::Ring;
@@ -25,6 +26,8 @@ struct Current(Arc<dyn Engine>);
 pub(super) struct Shared {
     engine: ArcSwap<Current>,
     pub ring: RwLock<Ring>,
+    /// In ascending order.
+    pub gaps: RwLock<Vec<Gap>>,
     pub pins: Arc<Pins>,
     /// See [`Views::hold_for_watches`](super::Views::hold_for_watches).
     pub watch_hold: Mutex<Option<ReadGuard>>,
@@ -47,6 +50,7 @@ impl Shared {
         Self {
             engine: ArcSwap::from_pointee(Current(engine)),
             ring: RwLock::new(Ring::new(revision, ring_bytes)),
+            gaps: RwLock::default(),
             pins: Arc::new(pins),
             watch_hold: Mutex::default(),
             kept_by_prefix: Mutex::default(),

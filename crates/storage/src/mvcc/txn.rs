@@ -321,7 +321,7 @@ impl MvccStore {
     }
 
     /// Adds the record of a change to the pending batch.
-    fn write_record(&mut self, change: &Change) {
+    pub(super) fn write_record(&mut self, change: &Change) {
         let (key, length) = change
             .revision
             .engine_key(change.kind == ChangeKind::Delete);

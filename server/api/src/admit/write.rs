@@ -13,7 +13,7 @@ use crate::{Api, Caller};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_state::auth::Rights;
-use rusd_state::kv::{cost, quota, validate};
+use rusd_state::kv::{cost, gaps, quota, validate};
 use rusd_state::policy::Request;
 
 impl Api {
@@ -177,6 +177,7 @@ impl Write for pb::TxnRequest {
     }
 
     fn prepare(&mut self, api: &Api) -> Result<(Weight, Wrapped), EtcdError> {
+        gaps::check_txn(&api.context.views, self)?;
         let cost_ns = cost::txn_ns(&**api.context.views.peek(), self)?;
         let wrapped = Cluster::of(&api.context).fit_txn(self)?;
         Ok((Weight::of_txn(self, cost_ns), wrapped))

@@ -16,7 +16,7 @@ use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb as pb;
 use rusd_state::auth::{Access, Rights};
 use rusd_state::kv::size::ReplySize;
-use rusd_state::kv::{range, txn, validate};
+use rusd_state::kv::{gaps, range, txn, validate};
 use rusd_state::policy::Request;
 use rusd_storage::At;
 use std::pin::pin;
@@ -182,6 +182,7 @@ impl Kv<'_> {
             .await?;
         let counted = usage.range(&request.key);
         policies.limit(self.consensus(), (caller, &who), Request::Range(request))?;
+        gaps::check_range(self.consensus().views(), request)?;
         Ok((who, counted))
     }
 
@@ -244,6 +245,7 @@ impl Kv<'_> {
             .await?;
         let counted = usage.txn(request);
         policies.limit(self.consensus(), (caller, &who), Request::Txn(request))?;
+        gaps::check_txn(self.consensus().views(), request)?;
         let (timed, started) = (Timed::read_only_txn(), Instant::now());
         let answer = match cold_reads::read(self.consensus().views(), request, txn::at_once).await {
             Ok(None) => Box::pin(self.readers().read_large_txn(caller, request.clone())).await,

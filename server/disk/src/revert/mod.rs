@@ -61,6 +61,11 @@ impl Checked {
         self.export.total_bytes().unwrap_or_default()
     }
 
+    /// Whether the history has gaps that raises of the revision have left. etcd does not know them.
+    pub fn has_gaps(&self) -> bool {
+        self.member.machine.views().peek().has_gaps()
+    }
+
     /// The size of the entries that etcd has yet to apply.
     pub fn tail_bytes(&self) -> u64 {
         self.tail_bytes

@@ -10,6 +10,7 @@ use rusd_doctor::facts::{Details, Facts};
 use rusd_doctor::observed::{Chain, Exposure, Probe, checked_expiries, metric_prefixes};
 use rusd_doctor::recent::{self, Counts};
 use rusd_settings::EtcdUrl;
+use rusd_state::raise::{RaiseState, RaiseView};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::{self, PemObject};
 use std::collections::BTreeMap;
@@ -36,6 +37,8 @@ pub struct Setup {
     pub settings: BTreeMap<String, String>,
     /// The machine that it runs on.
     pub node: Option<String>,
+    /// Whether the revision was raised after a recovery.
+    pub raise: RaiseView,
     /// The URLs of `--listen-peer-urls`.
     pub peer_listeners: Vec<EtcdUrl>,
     /// `--data-dir`.
@@ -126,6 +129,7 @@ impl Api {
             details.membership = self.steering.get().map(|it| it.status());
             details.settings.clone_from(&setup.settings);
             details.node.clone_from(&setup.node);
+            details.skipped_raise = **setup.raise.load() == RaiseState::Skipped;
             let exposure = (!self.context.auth_enabled()).then_some(setup.exposure);
             let probe = Probe {
                 endpoint: String::new(),

@@ -27,7 +27,9 @@ use rusd_messages::watch::{
 };
 use rusd_proto::etcdserverpb::watch_request::RequestUnion;
 use rusd_proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
+use rusd_proto::ids::Revision;
 use rusd_proto::{Code, EtcdError};
+use rusd_state::kv::gaps;
 use rusd_storage::{ReadAt, Views};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -262,9 +264,10 @@ impl Watches<'_> {
         match union {
             RequestUnion::CreateRequest(request) => {
                 let view = self.views().peek();
+                let start = Revision(request.start_revision);
                 let seen = Seen {
                     revision: view.revision().0,
-                    compacted_revision: view.compacted_revision().0,
+                    compacted_revision: gaps::compacted_for_watch(&view, start).0,
                 };
                 match refusal {
                     Some(refusal) => StreamRequest::Refuse { refusal, seen },

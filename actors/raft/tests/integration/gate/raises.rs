@@ -1,0 +1,75 @@
+//! A raise of the revision reaches only the members that apply it.
+
+use super::*;
+use prost::Message as _;
+use rusd_proto::Incarnation;
+use rusd_proto::raise::Raise;
+
+/// It applies a raise. Every other peer of these tests is of an earlier release.
+const NEW: u64 = 0xa2;
+const OLD: u64 = 0xa3;
+
+impl Node {
+    fn step_new(&mut self, message: Message) -> Vec<Message> {
+        let mark = Incarnation::RAISE_MARK;
+        let sender = (MemberId(NEW), Incarnation { number: 2, mark });
+        self.core.step(message, sender, None);
+        self.settle()
+    }
+
+    fn propose_raise(&mut self, id: u64, raise: Raise) -> Vec<Message> {
+        let (carrier, extension) = raise.entry();
+        let data = [carrier.encode_to_vec(), extension].concat();
+        self.core.propose(Propose {
+            id: RequestId(id),
+            data: data.into(),
+            only_in_term: None,
+            reply: Reply::ignored(),
+        });
+        self.settle()
+    }
+}
+
+const RAISE: Raise = Raise {
+    from: 1,
+    to: 100,
+    compacts: true,
+};
+
+fn with_entries(sent: &[Message]) -> Vec<u64> {
+    Vec::from_iter(
+        sent.iter()
+            .filter(|it| !it.entries.is_empty())
+            .map(|it| it.to),
+    )
+}
+
+#[test]
+fn an_earlier_release_gets_a_snapshot_in_place_of_a_raise() {
+    let mut node = Node::new(&[ME, NEW, OLD], 1);
+    let term = node.lead(&[NEW, OLD]);
+    node.step_new(message(MessageType::MsgHeartbeatResponse, NEW, term));
+    let sent = node.propose_raise(1, RAISE);
+    assert_eq!(with_entries(&sent), [NEW]);
+    assert!(of_type(&sent, MessageType::MsgSnapshot).is_empty());
+
+    let raise = node.disk.lock().last();
+    node.step_new(acknowledgement(NEW, term, raise));
+    let mut rejection = acknowledgement(OLD, term, raise);
+    (rejection.reject, rejection.reject_hint) = (true, raise - 1);
+    let sent = node.step(rejection);
+    assert!(with_entries(&sent).is_empty());
+    let snapshots = of_type(&sent, MessageType::MsgSnapshot);
+    let snapshots = snapshots
+        .iter()
+        .map(|it| (it.to, it.get_snapshot().get_metadata().index));
+    assert_eq!(Vec::from_iter(snapshots), [(OLD, raise)]);
+}
+
+#[test]
+fn a_leader_of_an_earlier_release_is_sent_only_the_entry_that_skips_the_raise() {
+    let mut node = Node::new(&[ME, NEW, OLD], 1);
+    node.step(message(MessageType::MsgHeartbeat, OLD, 2));
+    assert!(with_entries(&node.propose_raise(1, RAISE)).is_empty());
+    assert_eq!(with_entries(&node.propose_raise(2, Raise::SKIP)), [OLD]);
+}
