@@ -164,7 +164,7 @@ const ROWS: &[(Change, &str)] = &[
     (|it| (it.purpose, it.caller.member) = (Purpose::Unnamed { is_open: true }, None), "Anonymous"),
     (|it| (it.purpose, it.caller.member) = (Purpose::Unnamed { is_open: false }, None), "Unsigned"),
     // Removals.
-    (|it| drop(it.state().removed.insert(PEER)), "Removed"),
+    (|it| it.state().removed.extend([PEER]), "Removed"),
     (|it| it.force_out(PEER), "ForcedOut"),
     (|it| { it.force_out(PEER); it.purpose = Purpose::Messages }, "Dropped"),
     (|it| { it.force_out(PEER); it.caller.has_forced_out = true }, "BothForced"),

@@ -1,6 +1,6 @@
 //! Whether a caller may, by the users and roles that are published.
 
-use super::{Credentials, Principal};
+use super::{Credentials, Principal, Tokens};
 use crate::consensus::Consensus;
 use crate::{Caller, Rpc};
 use futures_util::future::BoxFuture;

@@ -68,7 +68,7 @@ impl World {
             }
         }
         self.stall_transferring_leader(sender, &message);
-        let message = wire::received(wire::sent(message)).unwrap();
+        let message = Box::new(wire::received(wire::sent(*message)).unwrap());
         let message = Message::Step((sender.member, sender.incarnation), message);
         let (from, to) = (Party::Peers, Party::Raft);
         self.input(member, Input::Message { from, to, message });

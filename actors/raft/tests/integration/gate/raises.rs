@@ -1,7 +1,6 @@
 //! A raise of the revision reaches only the members that apply it.
 
 use super::*;
-use prost::Message as _;
 use rusd_proto::Incarnation;
 use rusd_proto::raise::Raise;
 
@@ -19,7 +18,8 @@ impl Node {
 
     fn propose_raise(&mut self, id: u64, raise: Raise) -> Vec<Message> {
         let (carrier, extension) = raise.entry();
-        let data = [carrier.encode_to_vec(), extension].concat();
+        let carrier = rusd_proto::request::encode(RequestId(id), carrier);
+        let data = [&carrier[..], &extension].concat();
         self.core.propose(Propose {
             id: RequestId(id),
             data: data.into(),
