@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use rusd_storage::ReadAt;
 use rusd_storage::backend::GroupCommit;
 use rusd_storage::engine::{Direction, Engine, EngineDir, EngineKind, WriteBatch};
 use rusd_storage::{KeyRange, Views};

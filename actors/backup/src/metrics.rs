@@ -157,7 +157,9 @@ impl Report {
             trust.other_line.reset();
             if let Some(line) = health.other_line {
                 let labels = [line.timeline.to_string(), format!("{:x}", line.cluster)];
-                let gauge = trust.other_line.with_label_values(&[&labels[0], &labels[1]]);
+                let gauge = trust
+                    .other_line
+                    .with_label_values(&[&labels[0], &labels[1]]);
                 gauge.set(line.is_shared.into());
             }
         }

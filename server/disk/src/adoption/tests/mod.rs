@@ -223,6 +223,7 @@ fn check(layout: &Layout, flags: &[&str]) -> Result<Checked, DataDirError> {
         panic!("{flags:?}");
     };
     let disk = crate::Settings {
+        assumes_no_copy: false,
         storage: config.storage,
         cluster: config.cluster,
         min_lease_ttl_s: 1,
