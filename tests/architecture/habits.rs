@@ -49,6 +49,7 @@ const TIMERS: &[(&str, usize, &str)] = &[
     ("server/api/src/leader.rs", 5, "one request waits for a leader until its deadline, or one stream checks for one"),
     ("server/api/src/relaying.rs", 2, "repeats a read until it has caught up; a snapshot waits for health reports"),
     ("server/api/src/stalls.rs", 1, "reports a stalled write path"),
+    ("server/peer/src/remote/call_back.rs", 1, "spaces the call-backs to one peer"),
     ("server/process/src/audit/writer.rs", 1, "retries a write of the audit log"),
     ("src/bin/rusdutl/cli.rs", 1, "waits for a file lock"),
     ("server/net/src/discovery/srv.rs", 1, "retries a DNS lookup before the member exists"),

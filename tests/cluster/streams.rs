@@ -1,4 +1,4 @@
-//! Requests for a peer stream, sent in the name of a member without a key that never dials one itself (PP-12).
+//! Requests for a peer stream, sent in the name of an etcd member that never dials one itself (PP-12).
 
 use crate::support::PATIENCE;
 use crate::support::cluster::Cluster;
@@ -16,6 +16,7 @@ impl Dialer {
     async fn new(cluster: &Cluster) -> Self {
         let mut client = cluster.patient_client(0).await;
         let impostor = Impostor::start().await;
+        impostor.runs_etcd();
         impostor.joins(
             client
                 .status()
@@ -29,7 +30,7 @@ impl Dialer {
         let (header, absent) = (added.header().unwrap(), added.member().unwrap().id());
         let request = format!(
             "GET /raft/stream/message/{absent:x} HTTP/1.1\r\nHost: any\r\nX-Server-Version: 3.7.0\r\n\
-             X-Min-Cluster-Version: 3.0.0\r\nX-Rusd-Peer: 1; capabilities=lease-terms\r\n\
+             X-Min-Cluster-Version: 3.0.0\r\n\
              X-Etcd-Cluster-Id: {:x}\r\nX-Raft-To: {:x}\r\n\r\n",
             header.cluster_id(),
             header.member_id(),

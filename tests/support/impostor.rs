@@ -27,7 +27,8 @@ pub struct Impostor {
 #[derive(Default)]
 struct Shared {
     cluster: String,
-    is_old: bool,
+    /// Its capability, if it is not the newest. An empty one stands for etcd.
+    capability: Option<&'static str>,
     /// Whole answers, by the beginning of the path. What has none is answered by nonsense.
     answers: BTreeMap<&'static str, Vec<u8>>,
     /// How often each path was asked for, without what comes behind the second slash.
@@ -64,7 +65,12 @@ impl Impostor {
 
     /// From now on it says that it runs a release before 2.0.0.
     pub fn runs_an_old_release(&self) {
-        self.shared.lock().unwrap().is_old = true;
+        self.shared.lock().unwrap().capability = Some("lease-batches");
+    }
+
+    /// From now on it says that it runs etcd, so its name is open.
+    pub fn runs_etcd(&self) {
+        self.shared.lock().unwrap().capability = Some("");
     }
 
     /// From now on it answers so on paths that begin like this.
@@ -75,17 +81,14 @@ impl Impostor {
     }
 
     fn head(&self, status: &str, length: &str) -> Vec<u8> {
-        let Shared {
-            cluster, is_old, ..
-        } = &*self.shared.lock().unwrap();
-        let newest = if *is_old {
-            "lease-batches"
-        } else {
-            "lease-terms"
+        let shared = self.shared.lock().unwrap();
+        let (cluster, rusd) = (&shared.cluster, shared.capability.unwrap_or("lease-terms"));
+        let rusd = match rusd {
+            "" => String::new(),
+            name => format!("x-rusd-peer: 1; capabilities={name}\r\n"),
         };
         format!(
-            "HTTP/1.1 {status}\r\n{length}\r\nx-etcd-cluster-id: {cluster}\r\nx-server-version: 3.7.1\r\n\
-             x-rusd-peer: 1; capabilities={newest}\r\n\r\n"
+            "HTTP/1.1 {status}\r\n{length}\r\nx-etcd-cluster-id: {cluster}\r\nx-server-version: 3.7.1\r\n{rusd}\r\n"
         )
         .into_bytes()
     }

@@ -226,8 +226,9 @@ impl Vetted {
     pub(super) fn request_headers(&self) -> HeaderMap {
         let shared = &self.own.shared;
         let mut headers = shared.identity.of_request(self.id);
-        let urls = shared.own_urls().parse().ok();
-        headers.extend(urls.map(|it| (handshake::PEER_URLS, it)));
+        if let Ok(urls) = shared.own_urls().parse() {
+            headers.insert(handshake::PEER_URLS, urls);
+        }
         let history = shared.connections.history();
         headers.extend(history.map(|it| (handshake::HISTORY, it.into())));
         let knows = shared.published.load().incarnations.get(&self.id).copied();

@@ -101,7 +101,7 @@ impl Own {
     }
 
     /// Whether the sender has this member's cluster ID, and no other history ID.
-    pub fn shares_cluster(&self, sender: &Hello) -> bool {
+    pub(super) fn shares_cluster(&self, sender: &Hello) -> bool {
         let histories = sender.history.zip(self.history);
         sender.cluster == Some(self.cluster) && histories.is_none_or(|(theirs, own)| theirs == own)
     }
