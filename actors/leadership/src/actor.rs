@@ -13,6 +13,7 @@ use rusd_messages::members::MembersChanged;
 use rusd_messages::raft::TransferLeader;
 use rusd_messages::ticker::{Ticker, Ticking};
 use rusd_messages::{MemberId, MemberStatus, Port, Reply, RoleChanged, Stop, Writer, receive};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// What the leadership actor sends to and reads.
@@ -81,10 +82,13 @@ impl Leadership {
     fn facts(&self) -> Facts {
         let (status, connections) = (&self.links.status, &self.links.connections);
         let reports = |id| connections.is_rusd(id);
-        let (reporting, legacy) = connections.all().into_keys().partition(|it| reports(*it));
+        let (reporting, legacy): (BTreeSet<_>, _) =
+            connections.all().into_keys().partition(|it| reports(*it));
+        let lacks_stream = |id: &MemberId| !self.links.outbox.has_stream(*id);
         Facts {
             condition: status.log_fault().unwrap_or_default(),
             raft: self.raft_facts(),
+            undialed: reporting.iter().copied().filter(lacks_stream).collect(),
             reporting,
             legacy,
             reports: connections.health().reports(reports),
@@ -119,7 +123,7 @@ impl Ticking for Leadership {
     fn tick(&mut self, now_ms: u64, _: &mut Context<Self>) {
         self.notifier.clear();
         let (facts, handover, links) = (self.facts(), self.handover.take(), &self.links);
-        let peers = facts.reporting.clone();
+        let peers = &facts.reporting - &facts.undialed;
         let effects = self
             .core
             .tick(now_ms, facts, links.status.raft.applying.get());
@@ -139,10 +143,8 @@ impl Ticking for Leadership {
             let _full = links.notices.tell(notice);
         }
         if let Some(report) = effects.report {
-            let peers = peers.into_iter().filter(|it| links.outbox.has_stream(*it));
-            links
-                .outbox
-                .post(peers.map(|it| report.envelope(self.member, it)).collect());
+            let envelope = |peer| report.envelope(self.member, peer);
+            links.outbox.post(peers.into_iter().map(envelope).collect());
         }
         if let Some(decided) = effects.transfer {
             self.start_move(&decided, handover);

@@ -92,6 +92,8 @@ pub struct Facts {
     pub voters: BTreeSet<MemberId>,
     /// The connected peers that support reports.
     pub reporting: BTreeSet<MemberId>,
+    /// Those of them that have yet to dial the stream on which this member's reports travel.
+    pub undialed: BTreeSet<MemberId>,
     /// The other connected peers, which run etcd.
     pub legacy: BTreeSet<MemberId>,
     /// The newest report of each peer.
@@ -186,7 +188,8 @@ impl Health {
         let silence_ms = report_lifetime_ms(self.config.interval_ms);
         facts.reports.retain(|_, it| now_ms <= it.0 + silence_ms);
         let ends_round = now_ms / ROUND_MS > self.now_ms / ROUND_MS;
-        let has_new_peer = !facts.reporting.is_subset(&self.facts.reporting);
+        let has_new_peer = !facts.reporting.is_subset(&self.facts.reporting)
+            || !self.facts.undialed.is_subset(&facts.undialed);
         (self.now_ms, self.facts) = (now_ms, facts);
 
         self.delay.ticked(now_ms);

@@ -2,7 +2,7 @@
 
 mod world;
 
-use super::Cause;
+use super::{Cause, Facts};
 use rusd_proto::quorum::Condition;
 use world::{Faults, World, id};
 
@@ -370,6 +370,23 @@ fn every_member_knows_which_peers_are_short_while_they_report() {
     world.members[1].faults.is_down = true;
     world.run(4);
     assert_eq!(world.members[2].core.peers_short(), [(id(0), false)].into());
+}
+
+#[test]
+fn a_report_is_repeated_when_a_connected_peer_dials_its_stream() {
+    let mut core = World::default().start(0, 0).core;
+    let mut reports = |now_ms, undialed: &[_]| {
+        let facts = Facts {
+            reporting: [id(1)].into(),
+            undialed: undialed.iter().copied().collect(),
+            ..Facts::default()
+        };
+        core.tick(now_ms, facts).report.is_some()
+    };
+    assert!(reports(10, &[id(1)]));
+    assert!(!reports(20, &[id(1)]));
+    assert!(reports(30, &[]));
+    assert!(!reports(40, &[]));
 }
 
 #[test]
