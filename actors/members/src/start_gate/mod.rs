@@ -219,13 +219,13 @@ impl StartGate {
         if self.is_own(&it) {
             it.is_established.then_some(Evidence::OwnCluster)
         } else if it.is_established {
-            // The flags of a clone may still list production, which has nothing to do with it.
-            let is_predecessor = it.lists_candidate || contact.calls_for.is_some();
+            // The flags of a clone may still list production. But a restored cluster may be the other half of one
+            // recovery that was made with the wrong flags.
+            let is_related =
+                it.lists_candidate || contact.calls_for.is_some() || it.fingerprint != 0;
             let has_same_id = self.candidate.ids.is_some_and(|ids| ids.0 == it.cluster);
             match it.has_leader {
-                true if is_predecessor || has_same_id => {
-                    Some(Evidence::OtherLeader(urls, it.cluster))
-                }
+                true if is_related || has_same_id => Some(Evidence::OtherLeader(urls, it.cluster)),
                 _ => has_same_id.then_some(Evidence::OldMember(urls)),
             }
         } else if it.fingerprint == 0 {

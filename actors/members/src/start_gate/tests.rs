@@ -67,6 +67,7 @@ fn each_answer_of_a_listed_member_has_its_verdict() {
         (running(OWN, 0, "established knows"),           "Exit Voted",     "Wait OldMember"),
         (running(OWN, 8, "established"),                 "Join",           "Wait OldMember"),
         (running(OTHER, 0, "established leader unrelated"), "Wait OtherData", "Pass"),
+        (running(OTHER, 8, "established leader unrelated"), "Wait OtherData", "Wait OtherLeader"),
         (running(OTHER, 0, "established leader"),        "Wait OtherData", "Wait OtherLeader"),
         (running(OTHER, 0, "established"),               "Wait OtherData", "Pass"),
     ];
