@@ -43,7 +43,6 @@ const UNSAFE: &[(&str, &str, &str)] = &[
 const TIMERS: &[(&str, usize, &str)] = &[
     ("server/api/src/services/insight/sampler.rs", 1, "samples the metrics for the console's charts"),
     ("server/api/src/services/recipes/faults.rs", 1, "one waiter for a lock repeats a step, or its clean-up"),
-    ("server/api/src/services/snapshot/barrier.rs", 1, "one snapshot waits for its read before it probes the voters"),
     ("server/api/src/admit/fairness/gate.rs", 1, "the clock of the write scheduler, while writes wait"),
     ("server/api/src/draining.rs", 1, "a shutdown waits for the calls in flight"),
     ("server/api/src/leader.rs", 5, "one request waits for a leader until its deadline, or one stream checks for one"),
@@ -73,6 +72,7 @@ const TIMERS: &[(&str, usize, &str)] = &[
     ("src/node/initial_root.rs", 1, "pauses after a failed proposal, before the member serves"),
     ("src/node/membership/mod.rs", 1, "the clock of the membership actor, which runs before the node"),
     ("src/node/membership/volumes.rs", 1, "polls the directories for a volume that is mounted late"),
+    ("src/node/raise.rs", 1, "pauses between proposals of the raise, before the member serves"),
     ("src/node/start_gate.rs", 2, "the clock of the start gate, and the time for which a copy listens"),
     ("src/storage/compaction.rs", 1, "the clock of an embedded store's compactor, which has no cluster"),
     ("server/peer/src/diagnosis.rs", 1, "separates two scrapes of an etcd member for one diagnosis"),

@@ -93,6 +93,7 @@ const CORES: &[&str] = &[
     "actors/members/src/nospace.rs",
     "actors/members/src/participation.rs",
     "actors/members/src/proposal.rs",
+    "actors/members/src/raise.rs",
     "actors/members/src/reconciler.rs",
     "actors/members/src/version.rs",
     "actors/members/src/waiting.rs",

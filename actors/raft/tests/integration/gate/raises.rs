@@ -1,18 +1,21 @@
 //! A raise of the revision reaches only the members that apply it.
 
 use super::*;
+use rusd_messages::vetting::{Contact, Judgement, Process, Sighting};
 use rusd_proto::Incarnation;
 use rusd_proto::raise::Raise;
 
 /// It applies a raise. Every other peer of these tests is of an earlier release.
 const NEW: u64 = 0xa2;
 const OLD: u64 = 0xa3;
+const NEW_PROCESS: Incarnation = Incarnation {
+    number: 2,
+    mark: Incarnation::RAISE_MARK,
+};
 
 impl Node {
     fn step_new(&mut self, message: Message) -> Vec<Message> {
-        let mark = Incarnation::RAISE_MARK;
-        let sender = (MemberId(NEW), Incarnation { number: 2, mark });
-        self.core.step(message, sender, None);
+        self.core.step(message, (MemberId(NEW), NEW_PROCESS), None);
         self.settle()
     }
 
@@ -48,6 +51,13 @@ fn with_entries(sent: &[Message]) -> Vec<u64> {
 fn an_earlier_release_gets_a_snapshot_in_place_of_a_raise() {
     let mut node = Node::new(&[ME, NEW, OLD], 1);
     let term = node.lead(&[NEW, OLD]);
+    let process = Process {
+        incarnation: Some(NEW_PROCESS),
+        ..Process::default()
+    };
+    let (member, contact) = (MemberId(NEW), Contact::Answered(None));
+    let seen = Sighting::new(member, process, contact, Index(4), Arc::default(), true);
+    assert_eq!(node.core.judge(&seen), Judgement::Accepted);
     node.step_new(message(MessageType::MsgHeartbeatResponse, NEW, term));
     let sent = node.propose_raise(1, RAISE);
     assert_eq!(with_entries(&sent), [NEW]);
