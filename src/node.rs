@@ -15,6 +15,7 @@ mod adoption;
 mod auth;
 pub(crate) mod backup;
 mod bootstrap;
+mod callers;
 mod clock;
 mod disk_monitor;
 mod file_integrity;
@@ -343,6 +344,10 @@ async fn open_disk(
             }
             let begun = log.bootstrap(&bootstrap, inheritance.for_log());
             begun.map_err(DiskError::from)?;
+            if bootstrap.members.len() == 1 {
+                let noted = log.note_bootstrapped_alone(jiff::Timestamp::now().as_second());
+                noted.map_err(DiskError::from)?;
+            }
             (bootstrap.identity, listed)
         }
     };

@@ -85,6 +85,8 @@ pub(super) struct PeerParts {
     pub(super) token: String,
     /// `--peer-compress-prefixes`.
     pub(super) compressed_prefixes: Vec<String>,
+    /// What the listeners prove about a caller.
+    pub(super) callers: rusd_peer::Callers,
 }
 
 /// What each actor is told.
@@ -177,7 +179,7 @@ impl Parts {
             members,
         };
         let requests = request_parts((reported_version, is_version_given), limits, usage, &cluster, &gates);
-        let peers = peer_parts(&name, &cluster, &tls, &gates);
+        let peers = peer_parts(&name, &cluster, (&listen, &tls), &gates);
         let (own_urls, archive) = (cluster.own_peer_urls(&name).clone(), backup.as_ref().map(|it| it.location.clone()));
         let gate = start_gate::Gate::new((name.clone(), own_urls), data_dir.clone(), adopts_etcd_data, archive);
         let node = NodeParts {
@@ -307,7 +309,7 @@ fn request_parts(
 fn peer_parts(
     name: &str,
     cluster: &rusd_settings::Cluster,
-    tls: &rusd_settings::Tls,
+    (listen, tls): (&Listen, &rusd_settings::Tls),
     gates: &FeatureGates,
 ) -> PeerParts {
     PeerParts {
@@ -327,6 +329,7 @@ fn peer_parts(
         },
         compares_at_start: gates.enabled(Gate::InitialCorruptCheck),
         history: 0,
+        callers: super::callers::of(listen, tls),
         token: cluster.token.clone(),
         compressed_prefixes: cluster.compressed_prefixes.clone(),
     }

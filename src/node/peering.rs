@@ -91,6 +91,7 @@ impl Peering {
             history,
             token,
             compressed_prefixes,
+            callers,
         } = parts;
         graph.connections.set_history(history);
         let shared = Shared {
@@ -107,6 +108,8 @@ impl Peering {
             token,
             previous,
             former: ends.former.as_slice().into(),
+            replaced: ends.replaced.as_slice().into(),
+            callers,
             policies: requests.policies.clone(),
         };
         let (status, inputs) = (graph.status.clone(), ports.raft.peer_inputs.clone());
@@ -169,6 +172,7 @@ fn supervised_peers(
         polls,
         removed,
         former: _,
+        replaced: _,
         modes,
         notices: (heard, outgoing),
     } = ends;

@@ -29,6 +29,8 @@ pub struct PeerEnds {
     pub removed: Pending<()>,
     /// The members that this one has forced out.
     pub former: Vec<FormerPeer>,
+    /// The members of the cluster that its restore has replaced.
+    pub replaced: Vec<MemberId>,
     pub modes: rusd_state::ModeView,
     /// Takes the notices that arrive, and yields those to send.
     pub notices: (Port<Notice>, flume::Receiver<Delivery<Notice>>),
@@ -41,6 +43,7 @@ pub struct Unstarted {
     config: MembersConfig,
     participation: Participation,
     priority: PriorityConfig,
+    replaced: Vec<MemberId>,
 }
 
 /// The node's ends of the links.
@@ -72,10 +75,13 @@ pub fn prepare(
         incarnation,
         peers: disk.log.configured_members().chain(stored).collect(),
         former_peers: disk.log.former_peers(),
+        bootstrapped_ms_ago: disk.log.bootstrapped_alone_s().map(ms_since),
+        has_overruled: disk.has_overruled,
         timeout_ms: super::millis(dial_timeout(requests)),
     };
     let interval_ms = super::millis(requests.limits.election_timeout);
     Unstarted {
+        replaced: disk.log.replaced(),
         members: members::mailbox(),
         leadership: leadership::mailbox(),
         config: MembersConfig {
@@ -93,6 +99,12 @@ pub fn prepare(
             interval_ms,
         },
     }
+}
+
+/// A time in the future counts by its distance too, so that a wrong clock keeps no member claimable for long.
+fn ms_since(time_s: i64) -> u64 {
+    let now_s = jiff::Timestamp::now().as_second();
+    now_s.abs_diff(time_s).saturating_mul(1_000)
 }
 
 /// Starts both actors.
@@ -115,6 +127,7 @@ pub fn start(
     };
     let ends = PeerEnds {
         former: participation.config().former_peers.clone(),
+        replaced: later.replaced,
         notices: (graph.ports.leadership.notice.clone(), outgoing),
         verdicts: graph.ports.members.verdict.clone(),
         polls,

@@ -131,6 +131,7 @@ const SHELLS: &[&str] = &[
     "actors/raft/src/log/reader.rs",
     "actors/raft/src/log/repair.rs",
     "actors/raft/src/log/revived.rs",
+    "actors/raft/src/log/rivals.rs",
     "actors/raft/src/log/segment.rs",
     "actors/raft/src/log/segment/",
     "actors/raft/src/log/shed.rs",

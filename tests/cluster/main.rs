@@ -56,6 +56,7 @@ mod read_lease;
 mod removal;
 mod renewals;
 mod revisions;
+mod rivals;
 mod rolling;
 mod shutdown;
 mod snapshots;

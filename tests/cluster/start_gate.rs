@@ -42,12 +42,12 @@ pub async fn save(cluster: &Cluster, value: &str) -> PathBuf {
     path
 }
 
-fn wipe(cluster: &mut Cluster, member: usize) {
+pub fn wipe(cluster: &mut Cluster, member: usize) {
     cluster.kill(member);
     fs::remove_dir_all(cluster.data_dir_of(member)).unwrap();
 }
 
-fn restore_with(cluster: &Cluster, member: usize, file: &Path, flags: &[String]) {
+pub fn restore_with(cluster: &Cluster, member: usize, file: &Path, flags: &[String]) {
     let mut rusdutl = Command::new(env!("CARGO_BIN_EXE_rusdutl"));
     rusdutl.args(["snapshot", "restore"]).arg(file).args(flags);
     let output = rusdutl.arg("--data-dir").arg(cluster.data_dir_of(member));
@@ -75,7 +75,7 @@ fn launch(cluster: &mut Cluster, member: usize) {
     cluster.server(member).wait_for_log("serving peer traffic");
 }
 
-async fn assert_serves(cluster: &mut Cluster, members: &[usize], value: &str) {
+pub async fn assert_serves(cluster: &mut Cluster, members: &[usize], value: &str) {
     for &member in members {
         cluster.server(member).logged(READY);
         let found = read(&mut cluster.patient_client(member).await, "k").await;

@@ -20,7 +20,7 @@ fn finish(restoring: Restoring) -> Result<(), OfflineError> {
         ..Member::default()
     }];
     let applied = LogPosition { index: 5, term: 1 };
-    restoring.finish(ClusterId(1), MemberId(1), members, applied)
+    restoring.finish(ClusterId(1), MemberId(1), members, applied, &[])
 }
 
 fn names(dir: &Path) -> Vec<OsString> {

@@ -153,7 +153,10 @@ impl Ticking for Members {
     }
 
     fn next_tick_ms(&self) -> Option<u64> {
-        (!self.proposed.is_empty() || !self.core.is_settled()).then_some(0)
+        match self.proposed.is_empty() && self.core.is_settled() {
+            true => self.core.participation.next_tick_ms(),
+            false => Some(0),
+        }
     }
 
     /// A start waits for the first proposal.

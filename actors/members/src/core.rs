@@ -220,6 +220,7 @@ impl Core {
         if self.participation.is_admitted() && self.reconciler.just_joined() {
             report::joined(&self.config);
             self.has_joined = true;
+            self.participation.serves();
             self.effects.push(Effect::Joined);
         }
         for proposal in self.reconciler.proposals() {

@@ -4,7 +4,7 @@
 //!   Asking --every peer answered, or the timeout passed--> Admitted
 //!      |                                                      |
 //!      +--------- removed: by a peer's word or its own state -+--> Leaving --not needed--> Gone
-//!      +--------- lost data --------------------------------------------------------------> Gone
+//!      +--------- lost data, or another cluster serves in this one's place ---------------> Gone
 //! ```
 //!
 //! One known peer that reports the removal is enough. No other member can contradict it: after `--force-new-cluster`
@@ -16,8 +16,12 @@
 //!
 //! A forced member polls the members that it forced out, to learn whether one of them was forced too. Neither of two
 //! forced members would dial the other otherwise.
+//!
+//! A member yields to a restored successor only before it serves, so a drill stops no running member. A member that
+//! has just bootstrapped alone yields to a cluster that knows it, because it has started without its volume.
 
 use rusd_messages::participation::{FormerPeer, PeerVerdict, Ruling, Verdict};
+use rusd_messages::rival::{Relation, Rival};
 use rusd_messages::{MemberId, Published};
 use rusd_proto::Incarnation;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +37,8 @@ pub const POLL_MS: u64 = 1_000;
 pub(crate) const SLOW_POLL_MS: u64 = 30_000;
 /// How long the replay of the log may take to reveal the URLs of the peers.
 pub(crate) const REPLAY_TIMEOUT_MS: u64 = 60_000;
+/// For how long after its bootstrap a sole member yields to a cluster that knows it.
+const CLAIMABLE_MS: u64 = 3_600_000;
 
 /// What a member knows of its peers at start.
 #[derive(Clone, Debug)]
@@ -47,6 +53,10 @@ pub struct ParticipationConfig {
     pub former_peers: Vec<FormerPeer>,
     /// How long a peer has to answer at start.
     pub timeout_ms: u64,
+    /// How long ago it has bootstrapped a cluster alone, if it has.
+    pub bootstrapped_ms_ago: Option<u64>,
+    /// Whether this start has overruled a stop. It then yields to no other cluster.
+    pub has_overruled: bool,
 }
 
 /// What the shell is to do.
@@ -94,6 +104,12 @@ pub struct Participation {
     /// The peers that have reported the removal of this member.
     reporters: BTreeSet<MemberId>,
     has_stopped_raft: bool,
+    /// Whether this process has begun to serve clients.
+    has_served: bool,
+    /// The peers that have reported a restore, until the state shows that they have run in this cluster.
+    successors: BTreeMap<MemberId, Rival>,
+    /// Until when a claim stops this member.
+    claimable_until_ms: u64,
     now_ms: u64,
     /// When each former peer is polled next; None while a poll is in flight.
     polls: BTreeMap<MemberId, Option<u64>>,
@@ -106,7 +122,11 @@ impl Participation {
         let former = config.former_peers.iter().map(|peer| peer.id);
         let mut unanswered: BTreeSet<_> = former.chain(config.peers.clone()).collect();
         unanswered.remove(&config.member);
+        let claimable_ms = (config.bootstrapped_ms_ago).map(|it| CLAIMABLE_MS.saturating_sub(it));
         Self {
+            has_served: false,
+            successors: BTreeMap::new(),
+            claimable_until_ms: claimable_ms.map_or(0, |it| now_ms.saturating_add(it)),
             config,
             published: None,
             is_agreed_on: false,
@@ -134,6 +154,11 @@ impl Participation {
         matches!(self.phase, Phase::Admitted)
     }
 
+    /// This member begins to serve clients.
+    pub fn serves(&mut self) {
+        self.has_served = true;
+    }
+
     /// The log has an admission for this member. Call it before the state shows that entry.
     pub fn expect_foreign_starts(&mut self) {
         self.has_foreign_starts = true;
@@ -156,9 +181,10 @@ impl Participation {
         } else if has_lost && !self.has_foreign_starts {
             self.lose_data();
         }
+        self.yield_to_successor();
     }
 
-    /// A peer has answered, or is unreachable.
+    /// A peer has answered or is unreachable, or a caller has claimed this member.
     pub fn heard(&mut self, PeerVerdict { peer, verdict }: PeerVerdict) {
         if verdict == Verdict::Linked {
             return;
@@ -183,6 +209,16 @@ impl Participation {
                 self.leave(Some(peer));
             }
             Verdict::LostData if self.is_known(peer) => self.lose_data(),
+            Verdict::Rival(rival) => match rival.relation {
+                Relation::Successor if self.is_known(peer) => {
+                    self.successors.insert(peer, *rival);
+                    self.yield_to_successor();
+                }
+                Relation::Claimant if self.now_ms < self.claimable_until_ms => {
+                    self.yield_to(&rival)
+                }
+                _ => {}
+            },
             _ => {}
         }
     }
@@ -195,6 +231,11 @@ impl Participation {
     /// Whether nothing waits for a tick.
     pub(crate) fn is_settled(&self) -> bool {
         matches!(self.phase, Phase::Admitted) && self.watched().is_empty()
+    }
+
+    /// When a claim no longer stops this member, unless that time has passed.
+    pub(crate) fn next_tick_ms(&self) -> Option<u64> {
+        Some(self.claimable_until_ms).filter(|it| *it > self.now_ms)
     }
 
     /// What to do now. Ask after each of the other calls.
@@ -348,6 +389,27 @@ impl Participation {
     fn stop_raft(&mut self, by: MemberId) {
         if !std::mem::replace(&mut self.has_stopped_raft, true) {
             self.effects.push(Effect::Rule(Ruling::RemovedBy(by)));
+        }
+    }
+
+    /// A successor counts only if its member has run in this cluster. Otherwise this cluster is the newer one: a
+    /// restore with the first flags gets the first IDs again, while that peer has yet to be restored.
+    fn yield_to_successor(&mut self) {
+        let members = self.published.iter().flat_map(|it| &it.members);
+        let mut started = members.filter(|it| !it.client_ur_ls.is_empty());
+        let successor = started.find_map(|it| self.successors.get(&MemberId(it.id)));
+        if let Some(rival) = successor.filter(|_| !self.has_served).cloned() {
+            self.yield_to(&rival);
+        }
+    }
+
+    fn yield_to(&mut self, rival: &Rival) {
+        let takes_part = matches!(self.phase, Phase::Asking { .. } | Phase::Admitted);
+        if takes_part && !self.config.has_overruled {
+            self.phase = Phase::Gone;
+            // The lower half of a mark is random.
+            let note = rival.stop_note(self.config.incarnation.mark as u32);
+            self.effects.push(Effect::Rule(Ruling::Yield(note)));
         }
     }
 

@@ -44,6 +44,7 @@ mod proposer;
 pub mod raft;
 pub mod reader;
 pub mod renewer;
+pub mod rival;
 mod seldom;
 pub mod snapshot;
 pub mod space;

@@ -1,9 +1,10 @@
 //! Messages about whether this member may take part in its cluster.
 
 use crate::MemberId;
+use crate::rival::Rival;
 
 /// What a peer says about this member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// It accepted this member, refused it for another reason, or is unreachable at all of its URLs.
     NoObjection,
@@ -13,12 +14,14 @@ pub enum Verdict {
     ForcedOut,
     /// It knows this member by data that this member does not have.
     LostData,
+    /// It belongs to a cluster that serves in the place of this member's.
+    Rival(Box<Rival>),
     /// A stream of messages from or to it has opened. That says nothing about this member's standing.
     Linked,
 }
 
 /// From the transport to the members actor: the outcome of a contact with a peer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerVerdict {
     /// The peer.
     pub peer: MemberId,
@@ -40,7 +43,7 @@ pub struct FormerPeer {
 }
 
 /// From the members actor or the consistency actor to Raft.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ruling {
     /// No peer objects: Raft may vote, campaign and acknowledge entries.
     Admitted,
@@ -50,4 +53,6 @@ pub enum Ruling {
     SameSnapshotAs(MemberId),
     /// This member has lost data: Raft records that in its log and ends the process.
     LostData,
+    /// Another cluster serves in this one's place: Raft records this text as a fork, and ends the process.
+    Yield(String),
 }

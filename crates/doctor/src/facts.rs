@@ -35,6 +35,8 @@ pub struct Details {
     pub set_aside: Option<(String, String)>,
     /// What it knows to be wrong with other members, by name.
     pub peer_faults: Vec<(String, PeerFault)>,
+    /// Each member of a second cluster in this one's place, with the remedy.
+    pub rivals: Vec<(String, String)>,
     /// The IDs of the connected members to which a new connection fails.
     pub undialable: Vec<u64>,
     /// The IDs of the members to which a new connection fails because of a certificate.

@@ -146,6 +146,8 @@ pub struct Disk {
     pub setup: EngineSetup,
     /// Whether a rewrite of the engine would give back more than its owner wants to spare.
     pub has_grown: bool,
+    /// Whether this start has overruled a stop for another cluster.
+    pub has_overruled: bool,
 }
 
 /// The same before this start is recorded. Restored data stays unstarted if it is dropped.
@@ -155,6 +157,7 @@ pub struct Unstarted {
     opened: Opened,
     storage: Storage,
     is_sole_copy: bool,
+    has_overruled: bool,
 }
 
 impl Unstarted {
@@ -176,6 +179,17 @@ impl Unstarted {
             assumes_no_copy,
         } = settings;
         let forces = cluster.force_new || log.is_forcing();
+        let has_overruled = log.has_stop(&cluster.overruled_stop);
+        if has_overruled {
+            log.overrule_stop()?;
+            warn!(
+                "--overrule-other-cluster has cleared the stop; this start yields to no other cluster"
+            );
+        } else if !cluster.overruled_stop.is_empty() {
+            warn!(
+                "--overrule-other-cluster has no effect, because no recorded stop has this code. Remove the flag"
+            );
+        }
         let open = |log: &mut Log| -> Result<Opened, DiskError> {
             let mut opened = open_storage(data_dir, options.clone(), log, forces)?;
             opened.machine.limit_learners(cluster.learners_max);
@@ -193,6 +207,7 @@ impl Unstarted {
             identity,
             opened,
             storage,
+            has_overruled,
         })
     }
 
@@ -220,6 +235,7 @@ impl Unstarted {
             },
             storage,
             is_sole_copy,
+            has_overruled,
         } = self;
         let Storage {
             engine: _,
@@ -260,6 +276,7 @@ impl Unstarted {
             identity,
             incarnation,
             private_key,
+            has_overruled,
             has_grown: has_grown(bootstrap_defrag_threshold_bytes, reclaimable_bytes),
             setup: EngineSetup {
                 checkpoints: checkpoint_policy(checkpoint_interval, &log),

@@ -55,7 +55,7 @@ pub fn rehearse(dir: &DataDir, settings: &Settings) -> Result<(), DiskError> {
     info!(path = %dir.store.display(), "checking the log and the storage before any change");
     identity::check(dir, &log)?;
     let forces = settings.cluster.force_new && log.last_index() > 0 || log.is_forcing();
-    if !forces {
+    if !forces && !log.has_stop(&settings.cluster.overruled_stop) {
         check_may_start(&log)?;
     }
     // A restored member that has never started is converted to the engine that is asked for.

@@ -285,15 +285,16 @@ impl Restoring {
     }
 
     /// The engine has these members, and stands at `applied`: makes all of it durable, and fit to be served.
-    /// After a failure the directories have no data.
+    /// `old` are the members that the source has listed. After a failure the directories have no data.
     pub fn finish(
         self,
         cluster: ClusterId,
         member: MemberId,
         members: Vec<Member>,
         applied: LogPosition,
+        old: &[Member],
     ) -> Result<(), OfflineError> {
-        let complete = || self.complete(Identity { cluster, member }, members, applied);
+        let complete = || self.complete(Identity { cluster, member }, members, applied, old);
         // A failed sync of the log is a panic.
         let completed = catch_unwind(AssertUnwindSafe(complete));
         // The mark may be gone already. Without it, data that is partly deleted could pass for a new directory.
@@ -312,6 +313,7 @@ impl Restoring {
         identity: Identity,
         members: Vec<Member>,
         LogPosition { index, term }: LogPosition,
+        old: &[Member],
     ) -> Result<(), OfflineError> {
         if self.engine().get(&Tree::Meta.key(RAISE_MARK))?.is_some() {
             super::raise::require_format(&self.dir.store)?;
@@ -319,8 +321,13 @@ impl Restoring {
         self.engine().close()?;
         replace_file(&self.dir.store, UNSTARTED, b"").map_err(OfflineError::at(&self.dir.store))?;
         let mut log = Log::open(LogConfig::new(&self.dir.log))?;
+        let own = members.iter().find(|it| it.id == identity.member.0);
+        let replaced = own.map(|it| rusd_messages::rival::replaced(old, it));
         log.bootstrap(&Bootstrap { identity, members }, Default::default())?;
         log.reset(Truncated { index, term })?;
+        if let Some(replaced) = replaced.filter(|it| !it.is_empty()) {
+            log.note_replaced(&replaced)?;
+        }
         if let Some(text) = identity::text(&log) {
             let store = &self.dir.store;
             let written = identity::file(store).write(&text);

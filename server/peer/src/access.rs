@@ -3,7 +3,7 @@
 use super::handshake::{self, Refusal};
 use super::remote::Remote;
 use super::responses::{PeerBody, text};
-use super::server::PeerServer;
+use super::server::{Arrival, PeerServer};
 use http::header::{ACCEPT_LANGUAGE, ORIGIN, USER_AGENT};
 use http::{HeaderMap, Response, StatusCode};
 use rusd_messages::MemberId;
@@ -38,13 +38,12 @@ pub(super) fn is_still_admitted(
 
 impl PeerServer {
     /// The peer for which a request speaks, or None if it is served anonymously. `from` is the name that it uses.
-    /// `is_member` is called once its key counts.
     pub(super) async fn caller(
         &self,
         purpose: Purpose,
         from: Option<MemberId>,
         headers: &HeaderMap,
-        is_member: &(dyn Fn() + Sync),
+        arrival: &Arrival<'_>,
     ) -> Result<Option<Arc<Remote>>, Refusal> {
         let (peers, vetting) = (&self.peers, self.peers.vetting());
         let mut remote = from.and_then(|it| peers.remote(it));
@@ -52,15 +51,25 @@ impl PeerServer {
             Some(remote) => remote.signer(headers),
             None => from.and_then(|it| self.identity.credential.signer(it, headers)),
         };
-        let (caller, mut evidence) = (vetting.caller(from, signer, headers), Evidence::default());
+        let (mut caller, mut evidence) =
+            (vetting.caller(from, signer, headers), Evidence::default());
+        let (callers, is_member) = (vetting.callers(), arrival.is_member);
+        caller.is_certified = arrival.is_secure && callers.tls_proves_member;
+        let own = || {
+            // A member that serves has enabled its initial login, so that is read second.
+            let mut own = vetting.own();
+            own.anyone_writes =
+                callers.reach_open_client_port && !self.api.context().auth_enabled();
+            own
+        };
         loop {
             evidence.known = remote.as_deref().map(Remote::known);
-            let question = match judge(&vetting.own(), purpose, &caller, &evidence) {
+            let question = match judge(&own(), purpose, &caller, &evidence) {
                 Outcome::Needs(question) => question,
                 Outcome::Anonymous => return Ok(None),
                 Outcome::Refused(reason) => {
-                    if let Some(peer) = from.filter(|_| reason == Reason::BothForced) {
-                        peers.forced_out_by(peer);
+                    if let Some(peer) = from {
+                        peers.refused(peer, reason, headers);
                     }
                     return Err(reason.into());
                 }

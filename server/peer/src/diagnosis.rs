@@ -73,6 +73,10 @@ impl Observe for Peers {
         self.faults()
     }
 
+    fn rivals(&self) -> Vec<(String, String)> {
+        self.vetting().rivals.report(self.shared().clock.now_ms())
+    }
+
     fn unsigned_members(&self) -> Vec<u64> {
         self.open_names().iter().map(|it| it.0).collect()
     }

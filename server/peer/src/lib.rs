@@ -16,6 +16,7 @@
 //! | `remote` | one other member: its streams are dialled, and dialled again |
 //! | `peers`, `shared` | the members to dial, and what their connections share |
 //! | `handshake`, `hello` | the headers with which members describe themselves |
+//! | `rivals` | the members of a second cluster in this one's place |
 //! | `vetting`, `trust` | the reports from which Raft tells copies and forks; the polls of former peers |
 //! | `quorum_wait` | why a starting member has no leader |
 //! | `stream`, `messages`, `appends`, `frame` | what the streams carry, and how it is written |
@@ -70,6 +71,7 @@ mod redial;
 mod refusals;
 mod remote;
 mod responses;
+mod rivals;
 mod routes;
 mod server;
 mod shared;
@@ -100,6 +102,7 @@ pub use neighbours::{Misfit, Newcomer};
 pub use peers::{PeerLinks, Peers};
 pub use questions::ask_leader;
 pub use responses::PeerBody;
+pub use rivals::Callers;
 pub use server::Arrival;
 pub use server::PeerServer;
 pub use shared::Shared;

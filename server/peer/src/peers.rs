@@ -118,10 +118,8 @@ impl Peers {
         **self.modes.load()
     }
 
-    /// A peer that this member has forced out has proved that it has forced this member out too.
-    pub(super) fn forced_out_by(&self, peer: MemberId) {
-        // If the queue is full, its next poll says so again.
-        let verdict = Verdict::ForcedOut;
+    /// Passes on what a refused caller has shown. If the queue is full, its next call shows that again.
+    pub(super) fn report(&self, peer: MemberId, verdict: Verdict) {
         let _full = self.verdicts.tell(PeerVerdict { peer, verdict });
     }
 

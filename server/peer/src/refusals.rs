@@ -31,6 +31,10 @@ pub(super) fn text(reason: Reason) -> &'static str {
     match reason {
         Reason::Incompatible => "incompatible version",
         Reason::OtherCluster => "cluster ID mismatch",
+        Reason::Replaced => "this member was restored, and has replaced the sender's cluster",
+        Reason::Claimed { .. } => {
+            "this member serves alone, without the data that the sender knows"
+        }
         Reason::OtherHistory => "history ID mismatch",
         Reason::Nameless => "invalid from",
         Reason::Removed | Reason::ForcedOut | Reason::BothForced => "removed member",
@@ -91,6 +95,7 @@ pub(super) fn reason_in(status: StatusCode, body: &str) -> Option<Reason> {
     let processes = [Forked, Copy, LostData].map(Process);
     let mut reasons = [Incompatible, OtherCluster, Removed, Stranger, NotMe]
         .into_iter()
+        .chain([Replaced, Claimed { is_believed: false }])
         .chain(processes);
     reasons.find(|it| (Refusal::from(*it).status, text(*it)) == (status, body))
 }

@@ -14,7 +14,7 @@ use super::handshake::{self, Refusal};
 use super::shared::Shared;
 use super::stream::Kind;
 use super::vetting::Vetted;
-use super::{compression, events, metrics, redial, refusals};
+use super::{compression, events, metrics, redial, refusals, rivals};
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
 use rusd_doctor::facts::PeerFault;
@@ -395,7 +395,9 @@ impl Remote {
         kind: Kind,
         logged: &mut Logged,
     ) -> Result<std::convert::Infallible, StreamEnd> {
-        let dialed = self.dial_stream(kind).await;
+        let url = self.url().ok_or(DialError::NoAddress);
+        let url = url.inspect_err(|_| self.note_end(kind))?;
+        let dialed = self.dial_stream(kind, &url).await;
         let (response, mut driver) = dialed.inspect_err(|_| self.note_end(kind))?;
         let (status, peer) = (response.status(), self.vetted.own.hello(response.headers()));
         self.note_response(kind, status, &peer);
@@ -405,7 +407,12 @@ impl Remote {
             }
             let cluster = events::cluster_text(response.headers());
             let body = dial::reason(&driver.until(dial::small_body(response)).await?);
-            let theirs = match refusals::reason_in(status, &body) {
+            let reason = refusals::reason_in(status, &body);
+            if let Some(rival) = reason.and_then(|it| rivals::in_response(it, &peer, &url)) {
+                (self.vetted.own.rivals).note(&rival, self.shared.clock.now_ms());
+                self.report(Verdict::Rival(rival.into()));
+            }
+            let theirs = match reason {
                 Some(Reason::Process(judgement)) => Some(judgement),
                 _ => None,
             };
@@ -472,16 +479,16 @@ impl Remote {
     async fn dial_stream(
         &self,
         kind: Kind,
+        url: &EtcdUrl,
     ) -> Result<(http::Response<hyper::body::Incoming>, Driver), DialError> {
         let (own, timeout) = (&self.shared.identity, self.shared.dial_timeout);
-        let url = self.url().ok_or(DialError::NoAddress)?;
         let path = format!("/raft/stream/{}/{}", kind.name(), own.member);
         let mut headers = self.vetted.request_headers();
         compression::offer(&mut headers, self.shared.budget);
         (own.credential).introduce(self.id, &self.shared.published.load(), &mut headers);
-        let request = dial::compose(headers, &url, Method::GET, &path, Bytes::new())?;
+        let request = dial::compose(headers, url, Method::GET, &path, Bytes::new())?;
         let (mut connection, mut driver) =
-            dial::connect_stream(&own.connector, &url, timeout, &self.reading.runtime).await?;
+            dial::connect_stream(&own.connector, url, timeout, &self.reading.runtime).await?;
         let response = driver
             .until(self.response(&mut connection, request))
             .await?;

@@ -145,7 +145,7 @@ impl PeerServer {
             Route::Named(Named::NoStream) => None,
             _ => handshake::sender(headers),
         };
-        let sender = self.caller(purpose, from, headers, arrival.is_member).await;
+        let sender = self.caller(purpose, from, headers, &arrival).await;
         let sender = sender.map_err(|refusal| match route {
             Route::Named(Named::NoStream) if refusal == Reason::Nameless.into() => BAD_PATH,
             _ => refusal,

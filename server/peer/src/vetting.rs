@@ -3,6 +3,7 @@
 use super::handshake::{self, Refusal, refusal};
 use super::hello::{self, Position};
 use super::refusals;
+use super::rivals::{Callers, Rivals};
 use super::shared::Shared;
 use super::stream::Kind;
 use http::{HeaderMap, StatusCode};
@@ -40,6 +41,10 @@ pub struct Background {
     pub previous: Option<Incarnation>,
     /// The members that this one has forced out.
     pub former: Arc<[FormerPeer]>,
+    /// The members of the cluster that its restore has replaced.
+    pub replaced: Arc<[MemberId]>,
+    /// What its listeners prove about a caller.
+    pub callers: Callers,
     /// The quotas and rate limits in effect.
     pub policies: PolicyView,
 }
@@ -50,6 +55,7 @@ pub struct Vetting {
     pub(super) shared: Shared,
     pub(super) status: MemberStatus,
     pub(super) inputs: Port<PeerInput>,
+    pub(super) rivals: Rivals,
     background: Background,
     /// The digest of the token.
     token: u64,
@@ -81,18 +87,26 @@ impl Vetting {
             inputs,
             token: hello::token_digest(&background.token),
             background,
+            rivals: Rivals::default(),
             serves: AtomicBool::new(false),
             has_met_etcd: AtomicBool::new(false),
         }
     }
 
-    /// This member, as it is now.
+    pub(super) fn callers(&self) -> Callers {
+        self.background.callers
+    }
+
+    /// This member, as it is now. Only the peer port knows whether anyone can write.
     pub(super) fn own(&self) -> Own {
         Own {
             cluster: self.shared.identity.cluster,
             member: self.shared.identity.member,
             history: self.shared.connections.history(),
             former: self.background.former.clone(),
+            replaced: self.background.replaced.clone(),
+            serves: self.serves.load(Ordering::SeqCst),
+            anyone_writes: false,
             previous: self.background.previous,
             applied: self.status.raft.applied(),
             state: self.shared.published.load_full(),

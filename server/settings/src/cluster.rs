@@ -43,6 +43,8 @@ pub struct Cluster {
     pub token: String,
     /// Whether this member is to go on alone, with the data it has.
     pub force_new: bool,
+    /// `--overrule-other-cluster`: the code of a recorded stop that this start clears. Empty if the flag is not set.
+    pub overruled_stop: String,
     /// Whether changes of the membership that may cost the quorum are refused.
     pub strict_reconfig_check: bool,
     /// Learners that the cluster may have.

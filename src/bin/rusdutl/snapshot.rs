@@ -141,9 +141,10 @@ impl NewCluster {
                 count_keys(machine.keys()),
                 bump.amount(machine.keys().revision()),
             );
-            Ok((keys, amount, refound(machine, members.clone(), bump)?))
+            let old = machine.members().list().to_vec();
+            Ok((keys, amount, old, refound(machine, members.clone(), bump)?))
         });
-        let (keys, amount, standing) = match filled {
+        let (keys, amount, old, standing) = match filled {
             Ok(filled) => filled,
             Err(error) => {
                 // What stays is marked as unfinished.
@@ -152,7 +153,7 @@ impl NewCluster {
             }
         };
         with_progress("syncing", None, |_| {
-            dir.finish(cluster, own, members.clone(), standing.applied)
+            dir.finish(cluster, own, members.clone(), standing.applied, &old)
         })?;
         if amount > 0 {
             events::bumped(standing.revision.0, amount);

@@ -263,6 +263,7 @@ fn restore(
             Some(agreed) => (agreed.last_timeline, agreed.revision_reached),
             None => (newest, archive.revision_reached()?),
         };
+        let old = machine.members().list().to_vec();
         let standing = refound(machine, plan.members.clone(), Bump::Default { reached })?;
         let start = Point {
             index: standing.applied.index,
@@ -274,10 +275,12 @@ fn restore(
         let own = write_claim(store, &plan, timeline, start, &descent)?;
         dir.note_provenance(provenance(config, (&claim, point.index), &own))?;
         warn!(restored = %point, revision = start.revision, timeline, "restored from the archive");
-        Ok(standing.applied)
+        Ok((standing.applied, old))
     };
     match fill() {
-        Ok(applied) => Ok(dir.finish(plan.cluster, plan.own, plan.members, applied)?),
+        Ok((applied, old)) => {
+            Ok(dir.finish(plan.cluster, plan.own, plan.members, applied, &old)?)
+        }
         Err(error) => {
             // What stays is marked as unfinished.
             let _left = dir.abandon();

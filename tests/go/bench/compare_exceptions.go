@@ -65,6 +65,14 @@ var exceptions = []exception{
 		prevents: "The old cluster could acknowledge writes that the new one never gets.",
 	},
 	{
+		fault:    "A member starts, and finds at a peer's URL a new cluster that was restored from its own.",
+		prevents: "The old cluster could acknowledge writes that the new one never gets.",
+	},
+	{
+		fault:    "Within an hour of its bootstrap, a single member is called by a cluster that knows it with other data.",
+		prevents: "It has started without its volume. It would serve empty, and acknowledge writes that the cluster never gets.",
+	},
+	{
 		fault:    "A running member's files are deleted, moved or replaced. This includes a sole voter, and a member beside etcd.",
 		prevents: "A restart would lose each further write.",
 	},

@@ -63,6 +63,8 @@ fn with_supervised(
             incarnation: config.incarnation,
             peers: peers.iter().copied().map(MemberId).collect(),
             former_peers: Vec::new(),
+            bootstrapped_ms_ago: None,
+            has_overruled: false,
             timeout_ms: 1_000_000,
         };
         let (rule, rulings) = Port::probe(10);

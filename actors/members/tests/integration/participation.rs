@@ -9,6 +9,7 @@ use goldenscript::{Command, Context};
 use rusd_kit::Args;
 use rusd_members::participation::{Effect, Participation, ParticipationConfig};
 use rusd_messages::participation::{FormerPeer, PeerVerdict, Verdict};
+use rusd_messages::rival::{Relation, Rival};
 use rusd_messages::{MemberId, Published};
 use rusd_proto::Incarnation;
 use rusd_proto::etcdserverpb::Member;
@@ -35,6 +36,8 @@ fn start(args: &Args) -> Participation {
         peers: ids(args, "peers").collect(),
         former_peers: ids(args, "former").map(former).collect(),
         timeout_ms: 2_000,
+        bootstrapped_ms_ago: args.text("bootstrapped").map(|it| it.parse().unwrap()),
+        has_overruled: args.text("overruled").is_some(),
     };
     Participation::new(config, 0)
 }
@@ -43,6 +46,9 @@ fn published(args: &Args) -> Published {
     let member = |id: MemberId, is_learner| Member {
         id: id.0,
         is_learner,
+        client_ur_ls: (ids(args, "started").filter(|it| *it == id))
+            .map(|it| it.to_string())
+            .collect(),
         peer_ur_ls: vec![match args.text("url").filter(|_| is_learner) {
             Some(url) => url.to_owned(),
             None => id.to_string(),
@@ -60,6 +66,14 @@ fn published(args: &Args) -> Published {
     }
 }
 
+fn rival(relation: Relation) -> Verdict {
+    Verdict::Rival(Box::new(Rival {
+        relation,
+        cluster: rusd_messages::ClusterId(9),
+        urls: "URL".to_owned(),
+    }))
+}
+
 impl goldenscript::Runner for Runner {
     type Command = Command;
 
@@ -71,6 +85,7 @@ impl goldenscript::Runner for Runner {
         let core = self.0.as_mut().ok_or("not started")?;
         match args.name() {
             "start" => {}
+            "serves" => core.serves(),
             "changed" => core.changed(Arc::new(published(&args))),
             "logged" => core.logged_removal(args.word(0) == "true"),
             "tick" => core.tick(args.number(0)),
@@ -81,6 +96,8 @@ impl goldenscript::Runner for Runner {
                     "removed" => Verdict::Removed,
                     "forced" => Verdict::ForcedOut,
                     "lost" => Verdict::LostData,
+                    "successor" => rival(Relation::Successor),
+                    "claims" => rival(Relation::Claimant),
                     other => return Err(format!("unknown verdict {other}").into()),
                 },
             }),
@@ -99,6 +116,7 @@ impl goldenscript::Runner for Runner {
 }
 
 rusd_kit::run_dir!("tests/participation/scripts", Runner(None), [
+    a_member_yields_to_another_cluster
     o_16_a_forced_member_polls_its_former_peers
     pr_07_a_removed_voter_waits_for_the_remaining_quorum
     pr_07_a_starting_member_asks_every_peer

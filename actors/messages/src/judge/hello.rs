@@ -41,7 +41,7 @@ pub enum Dialed {
     OtherAddress,
 }
 
-/// What a request or a response says about its sender. Only `key` is verified.
+/// What a request or a response says about its sender. Only `key` and `is_certified` are verified.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Hello {
     /// The sender's program.
@@ -66,6 +66,8 @@ pub struct Hello {
     pub has_same_token: bool,
     /// Whether the sender says that it has removed this member with `--force-new-cluster`.
     pub has_forced_out: bool,
+    /// Whether the connection of a request has a certificate that only members get.
+    pub is_certified: bool,
 }
 
 /// This member at one moment.
@@ -79,6 +81,12 @@ pub struct Own {
     pub history: Option<u64>,
     /// The members that it has removed with `--force-new-cluster`.
     pub former: Arc<[FormerPeer]>,
+    /// The members of the cluster that its restore has replaced.
+    pub replaced: Arc<[MemberId]>,
+    /// Whether it serves clients. Its state is current then.
+    pub serves: bool,
+    /// Whether anyone who reaches its peer port can also write through a client port.
+    pub anyone_writes: bool,
     /// Its start before this one. None if this start has forced a new cluster.
     pub previous: Option<Incarnation>,
     /// The last entry that it has applied.

@@ -15,6 +15,8 @@
 //! 4. Until its key counts, a caller reaches neither Raft nor a URL of its own choice.
 //! 5. A caller is told of its removal only if the applied state has that, or a forced member's current state lacks it.
 //! 6. No question is asked twice. So a request takes at most six questions.
+//! 7. A caller is told that its cluster was replaced only by a restored member, and never if it is one of its peers.
+//! 8. A claim on this member is believed only from a caller that has a member's certificate, or can write anyway.
 
 mod hello;
 #[cfg(test)]
@@ -96,6 +98,13 @@ pub enum Reason {
     Incompatible,
     /// The caller has another cluster ID.
     OtherCluster,
+    /// It belongs to the cluster that this member's restore has replaced. It stops, unless it has served.
+    Replaced,
+    /// It knows this member, which never had a peer, with other data.
+    Claimed {
+        /// Whether the claim may stop this member.
+        is_believed: bool,
+    },
     /// It has the same cluster ID, and another history ID.
     OtherHistory,
     /// It names no member.
@@ -158,6 +167,10 @@ pub fn judge(own: &Own, purpose: Purpose, caller: &Hello, evidence: &Evidence) -
         (Purpose::Public, Err(_)) => Outcome::Anonymous,
         (Purpose::Unnamed { is_open: true }, Err(Outcome::Refused(_))) => Outcome::Anonymous,
         (Purpose::Unnamed { .. }, Err(Outcome::Refused(_))) => Outcome::Refused(Reason::Unsigned),
+        (_, Err(Outcome::Refused(Reason::OtherCluster | Reason::Stranger))) if case.is_claim() => {
+            let is_believed = caller.is_certified || own.anyone_writes;
+            Outcome::Refused(Reason::Claimed { is_believed })
+        }
         (_, Err(outcome)) => outcome,
     };
     case.assert_invariants(outcome);
@@ -192,6 +205,7 @@ impl Case<'_> {
     fn decide(&self) -> Step<MemberId> {
         let (own, caller) = (self.own, self.caller);
         refuse_if(caller.is_incompatible, Reason::Incompatible)?;
+        refuse_if(self.is_replaced(), Reason::Replaced)?;
         refuse_if(caller.cluster != Some(own.cluster), Reason::OtherCluster)?;
         let member = caller.member.ok_or(Outcome::Refused(Reason::Nameless))?;
         self.check_removal(member)?;
@@ -215,6 +229,34 @@ impl Case<'_> {
 
     fn is_for_me(&self) -> bool {
         self.caller.addressee == Some(self.own.member)
+    }
+
+    /// Whether the caller dials a stream at a URL that this process advertises, so that no stale DNS record explains it.
+    fn dials_this_place(&self) -> bool {
+        self.purpose == Purpose::Stream && self.caller.dialed == Dialed::OwnUrl
+    }
+
+    /// Whether the caller belongs to the cluster that this member's restore has replaced. A member that has joined it
+    /// since the snapshot is known by its addressee. Equal flags give a restore the old IDs of its first members.
+    fn is_replaced(&self) -> bool {
+        let (own, caller) = (self.own, self.caller);
+        let is_old = |id: Option<MemberId>| id.is_some_and(|it| own.replaced.contains(&it));
+        let is_known = |id| self.is_listed(id) || own.state.removed.contains(&id);
+        self.dials_this_place()
+            && match caller.cluster == Some(own.cluster) {
+                true => is_old(caller.member) && !caller.member.is_some_and(is_known),
+                false => is_old(caller.member) || is_old(caller.addressee),
+            }
+    }
+
+    /// Whether the caller knows another start of this member, which serves alone and never had a peer. etcd knows none.
+    fn is_claim(&self) -> bool {
+        let (own, known) = (self.own, self.caller.process.knows);
+        let is_alone = own.serves && own.state.members.len() == 1 && own.state.removed.is_empty();
+        is_alone
+            && self.dials_this_place()
+            && self.is_for_me()
+            && known.is_some_and(|it| own.state.incarnations.get(&own.member) != Some(&it))
     }
 
     /// Refuses a former member. That needs no proof of who the caller is.
@@ -349,6 +391,16 @@ impl Case<'_> {
             Outcome::Refused(Reason::Removed | Reason::ForcedOut | Reason::BothForced) => assert!(
                 was_removed || !own.former.is_empty() && evidence.has_read == Some(true),
                 "a member is told of a removal without evidence"
+            ),
+            Outcome::Refused(Reason::Replaced) => assert!(
+                !own.replaced.is_empty()
+                    && !(own.shares_cluster(caller)
+                        && caller.member.is_some_and(|it| self.is_listed(it))),
+                "a peer is told that its cluster was replaced"
+            ),
+            Outcome::Refused(Reason::Claimed { is_believed: true }) => assert!(
+                caller.is_certified || own.anyone_writes,
+                "a stranger can stop this member"
             ),
             Outcome::Refused(_) => {}
             Outcome::Needs(question) => {

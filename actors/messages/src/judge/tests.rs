@@ -79,6 +79,17 @@ impl Request {
         self.state().removed.insert(id);
     }
 
+    /// This member serves alone, and the caller knows another start of it.
+    fn claim(&mut self) {
+        self.forget();
+        (self.own.serves, self.caller.process.knows) = (true, Some(START));
+    }
+
+    /// This member was restored into another cluster, from a snapshot with this member.
+    fn replace(&mut self, id: MemberId) {
+        (self.own.replaced, self.own.cluster) = ([id].into(), ClusterId(7));
+    }
+
     /// The questions and the outcome.
     fn run(&self) -> String {
         let mut evidence = Evidence {
@@ -174,6 +185,19 @@ const ROWS: &[(Change, &str)] = &[
     (|it| { it.force_out(MemberId(3)); it.forget() }, "Read ForcedOut"),
     (|it| { it.force_out(MemberId(3)); it.forget(); it.can_read = false }, "Read Search Stranger"),
     (|it| { it.force_out(MemberId(3)); it.forget(); it.caller.process.knows = Some(START) }, "Search Stranger"),
+    // Second clusters.
+    (|it| it.replace(PEER), "Replaced"),
+    (|it| it.replace(OWN), "Replaced"),
+    (|it| it.replace(MemberId(3)), "OtherCluster"),
+    (|it| { it.replace(PEER); it.caller.dialed = Dialed::OtherName }, "OtherCluster"),
+    (|it| it.own.replaced = [OWN, PEER].into(), "Vet(None) Member"),
+    (|it| { it.own.replaced = [OWN, PEER].into(); it.forget() }, "Replaced"),
+    (|it| it.claim(), "Search Claimed { is_believed: false }"),
+    (|it| { it.claim(); it.own.anyone_writes = true }, "Search Claimed { is_believed: true }"),
+    (|it| { it.claim(); (it.caller.is_certified, it.own.cluster) = (true, ClusterId(7)) }, "Claimed { is_believed: true }"),
+    (|it| { it.claim(); it.own.serves = false }, "Search Stranger"),
+    (|it| { it.claim(); it.caller.dialed = Dialed::OtherAddress }, "Search Stranger"),
+    (|it| { it.claim(); it.state().removed.insert(MemberId(3)); }, "Search Stranger"),
 ];
 
 #[test]

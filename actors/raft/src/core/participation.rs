@@ -11,6 +11,11 @@ impl Core {
             Ruling::Admitted => self.awaits_admission = false,
             Ruling::SameSnapshotAs(leader) => self.gate.same_snapshot_as = Some(leader),
             Ruling::LostData => self.lost_data(LostData::Incarnation),
+            Ruling::Yield(_) if self.lost.is_some() => {}
+            Ruling::Yield(evidence) => {
+                self.status.set_fork(evidence);
+                self.lost_data(LostData::Incarnation);
+            }
             Ruling::RemovedBy(_) if self.lost.is_some() => {}
             Ruling::RemovedBy(peer) => {
                 self.collecting.lost = Some(removal_note(peer));

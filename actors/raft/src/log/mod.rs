@@ -39,6 +39,7 @@ mod read_only;
 pub mod reader;
 mod repair;
 mod revived;
+mod rivals;
 pub mod segment;
 mod shed;
 mod spare;

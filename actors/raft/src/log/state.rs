@@ -10,6 +10,8 @@
 //! | `lost` | why the member may not start, as text: `removed by ID`, `forcing`, or the proof of a loss or a fork |
 //! | `former` | optional text, a line `ID URL` for each peer URL of a member that was forced out |
 //! | `former-keys` | optional: id u64 and public key of 32 bytes, for each of those members that had a pin |
+//! | `replaced` | optional: id u64 of each member of the cluster that a restore has replaced |
+//! | `bootstrapped` | optional: Unix seconds u64 at which the member bootstrapped alone; empty after an overruled stop |
 //! | `key` | optional: the 32 bytes of the member's private Ed25519 key |
 //! | `inherited` | optional text: the apply mode at the start of the log, then the etcd version to report, if any |
 //! | `lineage` | optional protobuf: the last terms and admissions, and a restore's fingerprint, as `lineage::Lineage` |
@@ -53,6 +55,8 @@ pub(crate) const INHERITED_KEY: &[u8] = b"inherited";
 pub(crate) const LINEAGE_KEY: &[u8] = b"lineage";
 pub(crate) const FORMER_PEERS_KEY: &[u8] = b"former";
 pub(crate) const FORMER_KEYS_KEY: &[u8] = b"former-keys";
+pub(crate) const REPLACED_KEY: &[u8] = b"replaced";
+pub(crate) const BOOTSTRAPPED_KEY: &[u8] = b"bootstrapped";
 pub(crate) const PRIVATE_KEY_KEY: &[u8] = b"key";
 pub(crate) const PREWRITTEN_KEY: &[u8] = b"prewritten";
 

@@ -23,7 +23,23 @@ fn reported<'a>(cluster: &'a Observed<'_>) -> Vec<(String, &'a PeerFault, String
         .collect()
 }
 
+/// A second cluster that serves in this one's place.
+fn rivals(cluster: &Observed<'_>, found: &mut Findings) {
+    let mut all = BTreeMap::<_, Vec<&Member>>::new();
+    for member in &cluster.members {
+        for rival in cluster.details(member).iter().flat_map(|it| &it.rivals) {
+            all.entry(rival).or_default().push(member);
+        }
+    }
+    for ((finding, remedy), by) in all {
+        let by = names(by);
+        let message = format!("Two clusters may accept writes. Reported by {by}: {finding}.");
+        found.add(Level::Blocker, message, remedy.clone());
+    }
+}
+
 pub(super) fn forks(cluster: &Observed<'_>, found: &mut Findings) {
+    rivals(cluster, found);
     for (name, fault, by) in reported(cluster) {
         if *fault == PeerFault::Forked {
             found.add(

@@ -65,6 +65,7 @@ pub(super) fn cluster(settings: &Settings, name: &str) -> Result<Cluster, Config
         },
         discovery,
         force_new: settings.get("force-new-cluster")?,
+        overruled_stop: settings.get("overrule-other-cluster")?,
         strict_reconfig_check: settings.get("strict-reconfig-check")?,
         learners_max: learners_max(settings)?,
         corrupt_check_interval: settings.unless_zero("corrupt-check-time")?,

@@ -326,6 +326,9 @@ pub(super) const TABLE: &[Flag] = sections! {
         "assume-no-copy", Bool, "false", Works,
             "State that no copy of this member's data runs. Peers then accept it without a call back or a quorum, as \
              etcd does. If a copy runs, writes can be lost.";
+        "overrule-other-cluster", Text, "", Works,
+            "The code that this member printed when it stopped for another cluster. The member then starts with its \
+             data. Each code acts once. If the other cluster runs, both accept writes.";
         "initial-root-password-file", Text, "", Works,
             "Path to a file with root's password. If the store was never written, create that user and enable \
              authentication before serving any client. Any other store stays as it is. Set it on all members.";

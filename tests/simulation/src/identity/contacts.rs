@@ -7,6 +7,7 @@ use rusd_members::start_gate::{Surroundings, Verdict};
 use rusd_messages::judge::{
     Evidence, Hello, Known, Outcome, Own, Program, Purpose, Question, Reason, judge,
 };
+use rusd_messages::rival::Relation;
 use rusd_messages::start_gate::{Answer, Running};
 use rusd_messages::vetting::{Contact, Found, Judgement, Process, Sighting};
 use rusd_messages::{MemberId, Published};
@@ -24,6 +25,9 @@ impl Cluster {
                 .filter(|_| remembers)
                 .cloned()
                 .collect(),
+            replaced: volume.replaced.clone(),
+            serves: process.has_joined,
+            anyone_writes: self.world.has(Bug::AnyClaimBelieved),
             previous: process.previous,
             applied: process.status.raft.applied(),
             state: volume.state.published.clone(),
@@ -60,6 +64,7 @@ impl Cluster {
     pub(super) fn request(&self, host: usize, member: usize) -> Hello {
         let mut hello = self.response(host);
         (hello.member, hello.addressee) = (Some(id(host % SLOTS)), Some(id(member)));
+        hello.is_certified = true;
         hello.process.knows = self.published(host).incarnations.get(&id(member)).copied();
         hello
     }
@@ -105,7 +110,12 @@ impl Cluster {
             });
             match judge(&own, purpose, caller, &evidence) {
                 Outcome::Member(_) | Outcome::Anonymous => return Ok(()),
-                Outcome::Refused(reason) => return Err(reason),
+                Outcome::Refused(reason) => {
+                    if reason == (Reason::Claimed { is_believed: true }) {
+                        self.tell_of_rival(host, name, Relation::Claimant);
+                    }
+                    return Err(reason);
+                }
                 Outcome::Needs(Question::Search) => {
                     self.search(host, name);
                     evidence.has_searched = true;

@@ -12,6 +12,7 @@ mod contacts;
 mod faults;
 mod operator;
 mod process;
+mod rivals;
 mod transport;
 mod volume;
 
@@ -40,6 +41,10 @@ pub enum Scenario {
     HiddenFork,
     /// An operator changes members, moves between etcd and rusd, forces and restores, beside a copy and lost messages.
     Joint,
+    /// One member is restored alone. The old members run at first, and then restart.
+    RestoredAlone,
+    /// A cluster grows from one member. After a power failure, that member boots first, without its volume.
+    EmptyFirstMember,
 }
 
 /// A falsified input or output of a core.
@@ -68,6 +73,14 @@ pub enum Bug {
     VoteLacksCommitTerm,
     /// A forced member forgets whom it has forced out.
     FormerPeersNotStored,
+    /// A restore forgets the members of the old cluster.
+    ReplacedNotStored,
+    /// Participation is not told that its member serves.
+    ServingNotReported,
+    /// A member forgets that it has bootstrapped alone.
+    BootstrapNotStored,
+    /// A member takes its client port for open to anyone.
+    AnyClaimBelieved,
     /// A forced member's linearizable read never succeeds.
     ReadNeverSucceeds,
     /// The start gate takes an old member without a leader for silent.
@@ -196,7 +209,10 @@ impl Cluster {
 /// Runs a seed. It panics if a check fails.
 pub fn run(seed: u64, scenario: Scenario, bug: Option<Bug>, is_traced: bool) -> Tally {
     let mut random = Random::new(seed);
-    let size = random.pick(&[3, 3, 5]);
+    let size = match scenario {
+        Scenario::EmptyFirstMember => 1,
+        _ => random.pick(&[3, 3, 5]),
+    };
     let volume = |host| (host < size).then(|| Volume::founded(size, &mut random));
     let volumes: Vec<_> = (0..2 * SLOTS).map(volume).collect();
     let world = World {
@@ -225,6 +241,8 @@ pub fn run(seed: u64, scenario: Scenario, bug: Option<Bug>, is_traced: bool) -> 
         Scenario::Copies => cluster.run_copies(),
         Scenario::StaleQuorum | Scenario::HiddenFork => cluster.run_stale_quorum(),
         Scenario::Joint => cluster.run_joint(),
+        Scenario::RestoredAlone => cluster.run_restored_alone(),
+        Scenario::EmptyFirstMember => cluster.run_empty_first_member(),
     }
     cluster.world.tally
 }

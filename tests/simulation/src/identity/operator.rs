@@ -44,7 +44,7 @@ impl Cluster {
         self.check_names_are_closed();
     }
 
-    fn heal(&mut self) {
+    pub(super) fn heal(&mut self) {
         self.world.faults.clear();
         self.world.trace(format_args!("the faults end"));
         self.serve(self.world.members());
@@ -55,7 +55,7 @@ impl Cluster {
         self.world.tally.count(action);
     }
 
-    fn run_for(&mut self, span_ms: u64) {
+    pub(super) fn run_for(&mut self, span_ms: u64) {
         let until_ms = self.world.now_ms + span_ms;
         while self.world.now_ms < until_ms {
             self.step();
@@ -151,7 +151,7 @@ impl Cluster {
         self.volumes[member] = Some(Volume::empty(epoch, cluster, &mut self.world.random));
     }
 
-    fn grow(&mut self) {
+    pub(super) fn grow(&mut self) {
         self.begin("additions");
         // A new voter needs the others to catch up, and a superseded original needs the new voter.
         let has_copy = self.volumes[SLOTS..].iter().any(Option::is_some);

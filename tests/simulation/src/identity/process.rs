@@ -104,6 +104,10 @@ impl Process {
                 .collect(),
             former_peers: volume.former.clone(),
             timeout_ms: 2_000,
+            bootstrapped_ms_ago: (volume.has_bootstrapped_alone
+                && !world.has(Bug::BootstrapNotStored))
+            .then_some(0),
+            has_overruled: false,
         };
         let reconciler = Reconciler::new(MembersConfig {
             member,
@@ -204,6 +208,7 @@ impl Process {
                     let is_stale = host <= world.size / 2;
                     let is_old_copy = host >= SLOTS && lost == LostData::Incarnation;
                     let may_stop = is_old_copy
+                        || volume.has_bootstrapped_alone && self.epoch > 0
                         || self.is_outdated(world)
                         || world.has_forked && (is_stale || fork.is_some());
                     assert!(may_stop, "false alarm: host {host} stops, because {lost}");
@@ -369,6 +374,9 @@ impl Process {
             reply.is_none()
         });
         self.has_joined |= self.participation.is_admitted() && self.reconciler.just_joined();
+        if self.has_joined && !world.has(Bug::ServingNotReported) {
+            self.participation.serves();
+        }
         for proposal in self.reconciler.proposals() {
             let mut request = self.reconciler.request(&proposal);
             if let Some(start) = request

@@ -9,6 +9,7 @@ use raft::eraftpb::MessageType::{MsgAppend, MsgHeartbeat, MsgRequestVoteResponse
 use rusd_messages::judge::{Hello, Purpose, Reason};
 use rusd_messages::participation::Verdict;
 use rusd_messages::peer_keys::Observed;
+use rusd_messages::rival::Relation;
 use rusd_messages::vetting::{Contact, Judgement};
 use rusd_messages::{MemberId, Published};
 use rusd_proto::Incarnation;
@@ -178,7 +179,7 @@ impl Cluster {
         is_refused || !self.reaches(host, member) && self.world.random.percent(10)
     }
 
-    fn tell(&mut self, host: usize, member: usize, verdict: Verdict) {
+    pub(super) fn tell(&mut self, host: usize, member: usize, verdict: Verdict) {
         let process = self.processes[host].as_mut().unwrap();
         process.heard(id(member), verdict, &self.world);
     }
@@ -201,6 +202,9 @@ impl Cluster {
         if response.cluster == Some(self.volume(host).cluster) {
             let keys = self.process(host).links.peers.entry(member).or_default();
             keys.dialed(0, id(member), &response, theirs.is_ok());
+        }
+        if theirs == Err(Reason::Replaced) && !self.running(host).is_etcd {
+            self.tell_of_rival(host, member, Relation::Successor);
         }
         let reported = match theirs {
             Err(Reason::Removed) => return self.tell(host, member, Verdict::Removed),

@@ -120,6 +120,9 @@ pub(super) struct Volume {
     /// The state before each entry that is applied and not yet synced. A start goes back to the first.
     pub(super) unstored: Vec<(Index, Term, Arc<Published>)>,
     pub(super) former: Vec<FormerPeer>,
+    /// The members of the cluster that its restore has replaced.
+    pub(super) replaced: Arc<[MemberId]>,
+    pub(super) has_bootstrapped_alone: bool,
     /// Whether the next start is the one that has forced the cluster.
     pub(super) was_just_forced: bool,
     /// Whether it records a loss or a fork, so that its process ends and no other starts.
@@ -149,6 +152,8 @@ impl Volume {
             state: State::new(),
             unstored: Vec::new(),
             former: Vec::new(),
+            replaced: Arc::default(),
+            has_bootstrapped_alone: false,
             was_just_forced: false,
             is_refused: false,
             is_removed: false,
@@ -158,6 +163,7 @@ impl Volume {
     pub(super) fn founded(size: usize, random: &mut Random) -> Self {
         Self {
             log: LogDisk::founded(size),
+            has_bootstrapped_alone: size == 1,
             ..Self::empty(0, cluster_id(0..size, 0), random)
         }
     }

@@ -30,6 +30,8 @@ impl Supervision {
             peers: peers.map(MemberId).collect(),
             // Only one member is forced here, so a poll would tell it nothing.
             former_peers: Vec::new(),
+            bootstrapped_ms_ago: None,
+            has_overruled: false,
             timeout_ms: 1_000 + ELECTION_MS,
         };
         Self {
@@ -55,7 +57,7 @@ impl Process {
             }
             Message::Verdict(verdict) => {
                 core.logged_removal(self.status.raft.vetted.read(|it| it.has_own_removal));
-                core.heard(*verdict);
+                core.heard(verdict.clone());
             }
             _ => {}
         }

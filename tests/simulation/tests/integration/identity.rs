@@ -55,6 +55,16 @@ fn no_recovery_or_change_loses_a_write_or_keeps_a_cluster_from_starting() {
 }
 
 #[test]
+fn old_members_yield_to_a_restored_one_unless_they_serve() {
+    explore(Scenario::RestoredAlone, &["old members that yield"]);
+}
+
+#[test]
+fn an_empty_first_member_yields_to_its_cluster_and_to_no_stranger() {
+    explore(Scenario::EmptyFirstMember, &["empty members that yield"]);
+}
+
+#[test]
 fn a_stale_quorum_replaces_no_committed_entry() {
     explore(Scenario::StaleQuorum, &["stops for a forked quorum"]);
 }
@@ -113,6 +123,10 @@ found! {
     a_lost_publication_is_found: PublicationNotRepeated, Joint, 6, "a start is late";
     a_vote_without_its_commit_term_is_found: VoteLacksCommitTerm, Joint, 8, "does not serve";
     forgotten_former_peers_are_found: FormerPeersNotStored, Joint, 1, "an old member goes on";
+    a_restore_that_forgets_the_old_members_is_found: ReplacedNotStored, RestoredAlone, 1, "an old member goes on";
+    a_restore_that_stops_production_is_found: ServingNotReported, RestoredAlone, 1, "stops a serving member";
+    an_empty_first_member_that_goes_on_is_found: BootstrapNotStored, EmptyFirstMember, 1, "an empty first member goes on";
+    a_believed_stranger_is_found: AnyClaimBelieved, EmptyFirstMember, 1, "a stranger stops";
     an_unknown_old_member_that_goes_on_is_found: ReadNeverSucceeds, Joint, 9, "an old member goes on";
     a_change_that_ignores_a_full_disk_is_found: ConditionsIgnored, Joint, 4, "stopped all writes";
     a_restore_beside_a_leaderless_member_is_found: GateOverlooksLeaderless, Joint, 24, "false alarm";

@@ -120,7 +120,7 @@ impl Api {
             details.recent = Some(recent);
             details.quotas = Some(self.policies.fullest_quotas(&*self.context.views.load()));
             details.dead_peer_urls = Some(dead_peer_urls);
-            details.peer_faults = peers.peer_faults();
+            (details.peer_faults, details.rivals) = (peers.peer_faults(), peers.rivals());
             (details.undialable, details.knows_admission) = (dials.undialable, true);
             (details.tls_refusals, details.tls_unverified) =
                 (Some(dials.refusals), dials.unverified);

@@ -57,6 +57,9 @@ pub trait Observe: Send + Sync {
     /// What this member knows to be wrong with the others, by name.
     fn peer_faults(&self) -> Vec<(String, rusd_doctor::facts::PeerFault)>;
 
+    /// Each member of a second cluster in this one's place, with the remedy.
+    fn rivals(&self) -> Vec<(String, String)>;
+
     /// The members in whose names any caller can use the peer port.
     fn unsigned_members(&self) -> Vec<u64>;
 
