@@ -6,6 +6,7 @@ mod early_apply;
 mod follower_read;
 mod forwarded_renewal;
 mod log;
+mod older_copy;
 mod peer_keys;
 mod raft;
 mod read_lease;
