@@ -33,6 +33,9 @@ SECOND=forked, it is a second line, because a copy of the member has continued t
 
 With `marked` as the engine it writes marked.tar.gz: a restored directory whose revision has yet to be raised.
 
+With `copied` as the engine it writes copied.tar.gz: one of two voters, whose log is marked as a copy. The other voter,
+at PORT + 3, never starts.
+
 With `rollback` as the engine it writes tenant.plan, for tests/go/ctl/rollback_test.go. That needs rusdctl beside RUSD.
 
 It needs GNU tar, fallocate and etcdctl (`scripts/tools.sh etcd` builds it). It listens on PORT and PORT + 1.
@@ -56,6 +59,7 @@ ETCDCTL = Path(__file__).parent.parent / "target/go-bin/etcdctl"
 PORT = int(os.environ.get("PORT", "23790"))
 CLIENT_URL, PEER_URL = f"http://127.0.0.1:{PORT}", f"http://127.0.0.1:{PORT + 1}"
 TIMEOUT_S = 120
+READY = "ready to serve client requests"
 LEASE_TTL_S = 100_000
 POLICIES = {
     "QUOTA": ["quota", "set", "a/", "--max-history-bytes=7"],
@@ -77,10 +81,10 @@ class Member:
         self.login: list[str] = []
 
     @contextmanager
-    def running(self, *flags: str, kill: bool = False) -> Iterator[None]:
+    def running(self, *flags: str, kill: bool = False, awaited: str = READY) -> Iterator[None]:
         with self.log.open("w") as log, subprocess.Popen([*self.command, *flags], stderr=log) as process:
             try:
-                self.wait_for("ready to serve client requests")
+                self.wait_for(awaited)
                 yield
             finally:
                 process.send_signal(9 if kill else 15)
@@ -303,6 +307,18 @@ def make_marked(binary: str, archive: Path) -> None:
         pack(archive, directory, "data")
 
 
+def make_copied(binary: str, archive: Path) -> None:
+    with tempfile.TemporaryDirectory() as name:
+        member = Member(binary, "store", Path(name))
+        with member.running():
+            member.ctl("put", "k", "v")
+            member.ctl("member", "add", "m2", f"--peer-urls=http://127.0.0.1:{PORT + 3}")
+        shutil.copytree(member.data.rename(member.data.with_name("original")), member.data)
+        with member.running(awaited="--vote-from-copy="):
+            pass
+        pack(archive, Path(name), "data")
+
+
 def make_plan(binary: str, plan: Path) -> None:
     with tempfile.TemporaryDirectory() as name:
         member = Member(binary, "store", Path(name))
@@ -331,6 +347,9 @@ def main() -> None:
             continue
         if engine == "marked":
             make_marked(binary, output / "marked.tar.gz")
+            continue
+        if engine == "copied":
+            make_copied(binary, output / "copied.tar.gz")
             continue
         if engine == "rollback":
             make_plan(binary, output / "tenant.plan")

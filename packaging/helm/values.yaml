@@ -141,6 +141,9 @@ maintenance:
   members: []
   # The one member that is not listed removes all others. This cannot be undone.
   forceNewCluster: false
+  # IDs such as copy-1a2b3c4d, from the logs of members whose files are a copy. Those members then vote without waiting
+  # for every voter, which can lose the writes since the copy. An ID acts on no later copy.
+  voteFromCopy: []
 
 # Only members can reach the peer port. Ports that are not named here are closed.
 networkPolicy:

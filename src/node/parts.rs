@@ -166,7 +166,7 @@ impl Parts {
         let (limits, reader_threads, mvcc) = limit_parts(limits, election_ms, request_timeout, &gates);
         let facts = facts(reported_version, &limits, &gates);
         let members = members_parts(&name, &cluster, reported_version, raft.leader_priority);
-        let assumes_no_copy = raft.assumes_no_copy;
+        let copies = (raft.assumes_no_copy, raft.voting_copies.clone());
         let actors = ActorParts {
             vetting: vetting(raft.assumes_no_copy),
             raft: raft_parts(raft, &gates),
@@ -184,7 +184,7 @@ impl Parts {
         let gate = start_gate::Gate::new((name.clone(), own_urls), data_dir.clone(), adopts_etcd_data, archive);
         let node = NodeParts {
             backup: backup.map(|config| backup_parts(config, &requests)),
-            disk: disk_settings(storage, &cluster, &requests.limits, log.compression, assumes_no_copy),
+            disk: disk_settings(storage, &cluster, &requests.limits, log.compression, copies),
             log,
             bootstrap: bootstrap_parts(name, cluster, gate, &requests, &peers),
             actors,
@@ -244,10 +244,11 @@ fn disk_settings(
     cluster: &rusd_settings::Cluster,
     limits: &Limits,
     log_compression: Option<bool>,
-    assumes_no_copy: bool,
+    (assumes_no_copy, voting_copies): (bool, Vec<String>),
 ) -> rusd_disk::Settings {
     rusd_disk::Settings {
         assumes_no_copy,
+        voting_copies,
         log_compression,
         storage,
         cluster: cluster.clone(),
@@ -365,6 +366,7 @@ fn raft_parts(raft: rusd_settings::Raft, gates: &FeatureGates) -> RaftParts {
         read_mode,
         leader_priority: _,
         assumes_no_copy: _,
+        voting_copies: _,
     } = raft;
     RaftParts {
         heartbeat_ms: millis(heartbeat_interval),

@@ -115,6 +115,13 @@ async fn outvote(has_restarted: bool, overtakes: bool) {
         cluster.pause(member);
         let older = copy(&cluster.data_dir_of(member));
         cluster.resume(member);
+        // A snapshot of a whole volume leaves no evidence either.
+        for witness in ["member/wal/SYNCED", "member/snap/db/SYNCED"] {
+            let path = older.join(witness);
+            if path.exists() {
+                std::fs::remove_file(path).unwrap();
+            }
+        }
         (member, older)
     });
     for member in [1, 2].into_iter().filter(|_| has_restarted) {

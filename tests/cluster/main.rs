@@ -50,6 +50,7 @@ mod load;
 mod logs;
 mod lost_data;
 mod membership;
+mod older_copies;
 mod peer_keys;
 mod probes;
 mod read_lease;

@@ -377,6 +377,18 @@ async fn a_directory_that_is_marked_for_a_raise_is_raised_and_compacted() {
     assert_eq!(client.get("k", None).await.unwrap().kvs()[0].value(), b"v");
 }
 
+/// The member is not started, because it would dial the recorded URL of its peer.
+#[test]
+fn a_log_that_is_marked_as_a_copy_keeps_the_mark() {
+    let directory = extracted(&PathBuf::from_iter([
+        RELEASES,
+        "copy-mark-1",
+        "copied.tar.gz",
+    ]));
+    let log = Log::open_read_only(&directory.path().join("data/member/wal")).unwrap();
+    assert!(log.lineage().unwrap().copy.is_some());
+}
+
 /// They open without the flag too. With it, the member keeps its history, and moves to the test's peer URL.
 #[tokio::test(flavor = "multi_thread")]
 async fn directories_with_automatic_membership_keep_their_history() {

@@ -91,6 +91,19 @@ pub struct Lineage {
     /// The newest committed admission of a process on this data.
     #[prost(message, optional, tag = "3")]
     pub held: Option<Admission>,
+    /// Set from a start that finds the log to be a copy, until a start on that copy is committed. See [`CopyId`].
+    #[prost(fixed32, optional, tag = "4")]
+    pub copy: Option<u32>,
+}
+
+/// Names one copy of a member's files. It is random, so a `--vote-from-copy` that stays set acts on no later copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CopyId(pub u32);
+
+impl std::fmt::Display for CopyId {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "copy-{:08x}", self.0)
+    }
 }
 
 impl Lineage {
@@ -187,6 +200,17 @@ impl Lineage {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_mark_of_a_copy_keeps_its_format_and_stays_with_its_member() {
+        let stored = b"\x0a\x06\x08\x02\x10\x04\x18\x09\x25\x4d\x3c\x2b\x1a";
+        let (marked, other) = (Lineage::from_bytes(stored).unwrap(), of(&[(2, 4, 9, 0)]));
+        assert_eq!(CopyId(marked.copy.unwrap()).to_string(), "copy-1a2b3c4d");
+        assert_eq!(marked.to_bytes(), stored);
+        let after = |own: &Lineage, source| own.after_snapshot(source, Index(9), Term(2)).unwrap();
+        assert_eq!(after(&marked, &other).copy, marked.copy);
+        assert_eq!(after(&other, &marked).copy, None);
+    }
 
     fn of(spans: &[(u64, u64, u64, u64)]) -> Lineage {
         let mut lineage = Lineage::default();

@@ -29,6 +29,15 @@ pub struct Claims {
     pub fingerprint: u64,
 }
 
+/// A member's term, and the last entry of its log, committed or not.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogEnd {
+    /// The member's current term.
+    pub term: u64,
+    /// The term and the index of the entry. Raft compares logs in this order.
+    pub last: (u64, u64),
+}
+
 /// A process of another member, as it describes itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Process {
@@ -44,6 +53,8 @@ pub struct Process {
     pub has_other_token: bool,
     /// None for etcd.
     pub claims: Option<Claims>,
+    /// None for etcd and release 2.0.0.
+    pub log_end: Option<LogEnd>,
 }
 
 /// Who answered a call back at the recorded peer URLs. Of several responses, the first in this order counts.

@@ -68,6 +68,9 @@
 {{- if (.Values.maintenance).forceNewCluster }}
 - --force-new-cluster
 {{- end }}
+{{- with (.Values.maintenance).voteFromCopy }}
+- {{ join "," . | print "--vote-from-copy=" | quote }}
+{{- end }}
 {{- range .Values.extraArgs }}
 - {{ quote . }}
 {{- end }}

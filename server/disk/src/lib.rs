@@ -21,6 +21,7 @@ pub mod adoption;
 pub mod arrivals;
 mod check;
 mod copied;
+mod copy_mark;
 mod data_dir;
 mod error;
 mod force;
@@ -103,6 +104,8 @@ pub struct Settings {
     pub log_compression: Option<bool>,
     /// `--assume-no-copy`.
     pub assumes_no_copy: bool,
+    /// `--vote-from-copy`.
+    pub voting_copies: Vec<String>,
 }
 
 impl Settings {
@@ -158,6 +161,7 @@ pub struct Unstarted {
     storage: Storage,
     is_sole_copy: bool,
     has_overruled: bool,
+    voting_copies: Vec<String>,
 }
 
 impl Unstarted {
@@ -177,6 +181,7 @@ impl Unstarted {
             min_lease_ttl_s,
             log_compression: _,
             assumes_no_copy,
+            voting_copies,
         } = settings;
         let forces = cluster.force_new || log.is_forcing();
         let has_overruled = log.has_stop(&cluster.overruled_stop);
@@ -208,6 +213,7 @@ impl Unstarted {
             opened,
             storage,
             has_overruled,
+            voting_copies,
         })
     }
 
@@ -236,6 +242,7 @@ impl Unstarted {
             storage,
             is_sole_copy,
             has_overruled,
+            voting_copies,
         } = self;
         let Storage {
             engine: _,
@@ -257,6 +264,7 @@ impl Unstarted {
         if is_sole_copy {
             raise::mark(&data_dir.store, &log, &mut machine)?;
         }
+        copy_mark::update(data_dir, &log, identity.member, &voting_copies)?;
         let private_key = log.private_key_or(rand::random())?;
         identity::record(&data_dir.store, &log, machine.members());
         restore::note_started(&data_dir.store);

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use prost::Message;
 use rusd_messages::judge::Hello;
-use rusd_messages::vetting::Claims;
+use rusd_messages::vetting::{Claims, LogEnd};
 use rusd_messages::{Index, MemberId};
 use rusd_proto::Incarnation;
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,8 @@ pub(super) struct Position {
     pub(super) joined: Option<u64>,
     /// In a request: the number and the mark of the addressee's newest committed incarnation.
     pub(super) knows: Option<(u64, u64)>,
+    /// The current term, and the term and the index of the last entry.
+    pub(super) end: Option<(u64, (u64, u64))>,
 }
 
 impl Position {
@@ -85,6 +87,7 @@ pub(super) fn read(own: &Identity, token: u64, headers: &HeaderMap) -> Hello {
         process.has_other_token =
             position.token != token && position.token != token_digest(DEFAULT_TOKEN);
         process.claims = claims(headers);
+        process.log_end = position.end.map(|(term, last)| LogEnd { term, last });
     }
     hello
 }

@@ -6,8 +6,53 @@ use rusd_doctor::facts::PeerFault;
 use rusd_messages::MemberId;
 
 impl Peers {
-    /// Says which peers this member has no connection to, and why.
+    /// Says which peers this member has no connection to, and why. A member on a copy also says whom it needs.
     pub fn absent_voters(&self) -> String {
+        let absent = self.connections_to_voters();
+        match self.wait_as_copy() {
+            Some((reason, remedy)) => format!("{reason}. Also, {absent}. {remedy}"),
+            None => absent,
+        }
+    }
+
+    /// The reason and the remedy, if this member abstains because its files are a copy.
+    fn wait_as_copy(&self) -> Option<(String, String)> {
+        let wait = (self.vetting().status.raft.vetted).read(|it| it.copy.clone())?;
+        let published = self.shared().published.load();
+        let names = |ids: &[MemberId], separator: &str| {
+            let name = |id: &MemberId| {
+                let mut members = published.members.iter();
+                let member = members.find(|it| it.id == id.0 && !it.name.is_empty());
+                member.map_or_else(|| id.to_string(), |it| it.name.clone())
+            };
+            let mut names = Vec::from_iter(ids.iter().map(name));
+            names.sort();
+            names.join(separator)
+        };
+        let rule = match (&wait.unreported[..], &wait.newest[..]) {
+            ([], []) => return None,
+            ([], newest) => format!(
+                "votes only for a log as new as that of {}",
+                names(newest, " or ")
+            ),
+            (unreported, _) => format!(
+                "does not vote until it has heard from {}",
+                names(unreported, " and ")
+            ),
+        };
+        let remedy = format!(
+            "Start the other voters. If their data is lost for good, restart this member with --vote-from-copy={}, \
+             which can lose the writes since the copy. If no quorum is left, start the member with the newest log with \
+             --force-new-cluster",
+            wait.id
+        );
+        Some((
+            format!("this member's files are a copy, so it {rule}"),
+            remedy,
+        ))
+    }
+
+    fn connections_to_voters(&self) -> String {
         let published = self.shared().published.load();
         let voters = || published.members.iter().filter(|it| !it.is_learner);
         if voters().next().is_none() {

@@ -199,6 +199,7 @@ impl Vetting {
             applied: self.status.raft.applied().0,
             joined: joined.map(|it| it.0),
             knows: knows.map(|it| (it.number, it.mark)),
+            end: self.status.raft.log_end.get().map(|it| (it.term, it.last)),
         };
         position.write(headers);
         if let Some(claims) = self.status.raft.vetted.read(|it| it.claims) {

@@ -149,6 +149,8 @@ pub struct Raft {
     pub leader_priority: u32,
     /// `--assume-no-copy`.
     pub assumes_no_copy: bool,
+    /// `--vote-from-copy`.
+    pub voting_copies: Vec<String>,
 }
 
 choice! {

@@ -29,6 +29,7 @@ func TestManifestsAreValid(t *testing.T) {
 		"resources.limits.memory=null":                          "memory",
 		"persistence.directory=../x":                            "directory",
 		"maintenance.members={3}":                               "count from 0",
+		"maintenance.voteFromCopy={true}":                       "voteFromCopy",
 		"maintenance.forceNewCluster=true":                      "put all others",
 		"hooks.legacy=1.0.0,maintenance.members={1}":            "unset hooks.legacy",
 		"hooks.legacy=true,guardedRollout=true":                 "unset hooks.legacy",
@@ -70,7 +71,8 @@ func TestTheFlagsAndMetricsOfTheChartExist(t *testing.T) {
 	for _, want := range []string{"retention=10000000\n", `{job="etcd/names/rusd",mode="enforce"}`, "secretName: rusd-server-tls\n",
 		`"mirror.example.com/team/rusd:`, "@sha256:0123", `imagePullSecrets: [{"name":"mirror"},{"name":"registry"}]`,
 		`storageClassName: "fast"`, "periodSeconds: 7\n", `"name":"beside"`, "name: first\n", `{"app":"web"}}}]`,
-		"topologyKey: topology.kubernetes.io/zone\n", "sleep: {seconds: 5}\n", "trafficDistribution: PreferClose\n"} {
+		"topologyKey: topology.kubernetes.io/zone\n", "sleep: {seconds: 5}\n", "trafficDistribution: PreferClose\n",
+		`"--vote-from-copy=copy-1a2b3c4d,copy-00000001"`} {
 		if !strings.Contains(rendered, want) {
 			t.Errorf("the manifests lack %q", want)
 		}

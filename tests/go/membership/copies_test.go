@@ -58,6 +58,12 @@ func TestAnOutvotedMemberIsNamedAndNotReplaced(t *testing.T) {
 	w, m := threeMembers(t)
 	kill(m[1:]...)
 	older := []string{w.snapshot(m[1]), w.snapshot(m[2])}
+	// A snapshot of a whole volume leaves no evidence either. With a witness, these members would wait for the third.
+	for _, volume := range older {
+		for _, witness := range []string{"member/wal/SYNCED", "member/snap/db/SYNCED"} {
+			h.Check(t, os.RemoveAll(filepath.Join(volume, witness)))
+		}
+	}
 	w.start(m[1:]...)
 	w.unchanged(m...)
 	w.checkHistory(m...)

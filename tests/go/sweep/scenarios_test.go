@@ -339,6 +339,12 @@ func beyondRepair(l *lab) {
 		"--heartbeat-interval=50", "--election-timeout=250")
 	l.end()
 	l.overwrite("member/wal/*.raftlog")
+	// Each trial runs on a copy of the seed. Peers that noticed it would wait for the damaged member.
+	for _, peer := range l.members[1:] {
+		for _, witness := range []string{"member/wal/SYNCED", "member/snap/db/SYNCED"} {
+			h.Check(l, os.RemoveAll(filepath.Join(peer.DataDir(), witness)))
+		}
+	}
 }
 
 func rejoins(l *lab) bool {

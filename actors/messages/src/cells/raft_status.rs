@@ -4,6 +4,7 @@ use super::moment::Moment;
 use super::synced_log::SyncedLog;
 use super::vetted::{Decisions, Vetted};
 use super::writer::{Flag, Value, Writer, setters};
+use crate::vetting::LogEnd;
 use crate::{Index, MemberId, Term};
 use rusd_proto::EtcdError;
 use std::sync::OnceLock;
@@ -39,6 +40,8 @@ pub struct RaftStatus {
     pub lease_expiry: Moment,
     /// The decisions about copies and forks.
     pub vetted: Vetted,
+    /// It covers each message that this member has sent. A peer that runs on a copy relies on that.
+    pub log_end: Value<Option<LogEnd>>,
     /// The entries that wait for the disk have reached their bound.
     pub overrun: Flag,
     /// This leader's write is stalled, while a quorum of the others syncs in time.
@@ -136,6 +139,7 @@ setters! { RaftStatus:
     set_applying(applying: Option<u64>);
     set_lease_expiry(lease_expiry: Option<u64>);
     set_vetted(vetted: Decisions);
+    set_log_end(log_end: Option<LogEnd>);
     set_overrun(overrun: bool) -> bool;
     set_outpaced(outpaced: bool) -> bool;
     set_successors(successors: Vec<MemberId>);

@@ -1,6 +1,7 @@
 //! What Raft has decided about the processes of the members. Writer: Raft. Readers: the transport, the members actor.
 
 use crate::MemberId;
+use crate::lineage::CopyId;
 use crate::vetting::{Claims, Judgement};
 use rusd_proto::Incarnation;
 use std::collections::BTreeMap;
@@ -19,6 +20,19 @@ pub struct Decisions {
     pub forked: BTreeMap<MemberId, Incarnation>,
     /// For each member with an admission, the only process whose streams may stay open.
     pub exclusive: BTreeMap<MemberId, Incarnation>,
+    /// Set while this member runs on a copy of its files, and its start is not committed.
+    pub copy: Option<CopyWait>,
+}
+
+/// Whom a member waits for that runs on a copy of its files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CopyWait {
+    /// The copy.
+    pub id: CopyId,
+    /// The voters that have not reported their last entry.
+    pub unreported: Vec<MemberId>,
+    /// The voters with the newest reported log, if that is newer than this member's.
+    pub newest: Vec<MemberId>,
 }
 
 impl Decisions {

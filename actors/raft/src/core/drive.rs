@@ -57,6 +57,7 @@ impl Core {
             self.handle_ready(effects);
         }
         self.follow_commit();
+        self.clear_copy_once_joined();
         self.send_what_is_persisted(effects);
         self.release_memory();
         self.release_append(effects);
@@ -194,6 +195,7 @@ impl Core {
         }
         if ready.must_write || commits_removal {
             self.vote_given = self.vote;
+            self.status.set_log_end(Some(self.gate.log_end()));
             let entry_bytes = self.count_appended(&ready.entries);
             self.collecting.merge(Append {
                 ready: ready.number,

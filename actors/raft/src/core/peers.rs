@@ -5,7 +5,7 @@ use super::{Core, LostData};
 use crate::gate::{Refusal, is_misaddressed};
 use crate::vetting::{Action, Facts};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
-use rusd_messages::lineage::{Admission, Lineage};
+use rusd_messages::lineage::{Admission, CopyId, Lineage};
 use rusd_messages::raft::{Asker, OfferSnapshot};
 use rusd_messages::vetting::{Judgement, Sighting};
 use rusd_messages::{Index, MemberId};
@@ -50,6 +50,8 @@ impl Core {
         self.vetting.retain(|it| {
             it.index <= committed.0.max(truncated) || self.gate.term_at(it.index) == Some(it.term)
         });
+        self.gate.set_copy(self.vetting.lineage().copy.map(CopyId));
+        self.status.set_log_end(Some(self.gate.log_end()));
         self.follow_commit();
         self.publish_vetting();
     }
@@ -80,6 +82,9 @@ impl Core {
         };
         self.vetting.keep_peers(|it| self.gate.knows(it));
         let (judgement, action) = self.vetting.judge(seen, &facts);
+        if let (Judgement::Accepted, Some(end)) = (judgement, seen.process.log_end) {
+            self.gate.reported(seen.member, end);
+        }
         match action {
             Some(Action::Admit) => self.append_admission(seen),
             Some(Action::StepDown) => {
@@ -274,6 +279,17 @@ impl Core {
         }
     }
 
+    /// A copy whose start is committed has each entry that its original acknowledged. The write that clears the mark
+    /// has those entries, or follows them.
+    pub(super) fn clear_copy_once_joined(&mut self) {
+        if self.vetting.lineage().copy.is_some() && self.cells.joined.get().is_some() {
+            tracing::info!("this member has caught up after its start on a copy");
+            self.vetting.clear_copy();
+            self.gate.set_copy(None);
+            self.store_lineage();
+        }
+    }
+
     /// Begins a write for the lineage alone.
     fn store_lineage(&mut self) {
         self.collecting.vote.get_or_insert(self.vote_given);
@@ -292,6 +308,7 @@ impl Core {
         self.gate.set_excluded(!counts);
         let mut decisions = self.vetting.decisions(self.now_ms);
         decisions.has_own_removal = self.was_removed || self.gate.membership().has_my_removal();
+        decisions.copy = self.gate.copy_wait();
         self.status.set_vetted(decisions);
     }
 }

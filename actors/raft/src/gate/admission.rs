@@ -56,7 +56,7 @@ refusals! {
     /// It rejects what its sender has acknowledged since, or it is a response from a member that was just removed.
     Stale = "stale";
     /// Proposals or reads that the leader cannot take now, a message that reaches a joining member too early, or a vote
-    /// request during a promise not to vote.
+    /// request that this member may not grant yet.
     Busy = "busy";
 }
 

@@ -51,6 +51,7 @@ impl Gate {
     /// A heartbeat interval has passed.
     pub(crate) fn tick(&mut self) {
         self.flow.tick();
+        self.take_reported_term();
         self.forget_silent_leader();
         self.elections.abstains = self.elections.abstains.saturating_sub(1);
         if self.raft().leader_id != INVALID_ID {
@@ -111,6 +112,7 @@ impl Gate {
         !self.elections.disk_hangs
             && !self.elections.is_excluded
             && self.elections.abstains == 0
+            && self.has_newest_log()
             && log.committed.saturating_sub(log.applied) <= limits::CAMPAIGN_GAP_MAX
             && (!self.membership.is_sole_voter() || log.persisted == log.last_index())
     }

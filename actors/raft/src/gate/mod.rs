@@ -23,6 +23,7 @@
 //! * It abandons an election before a slow disk has synced its vote. `candidacy` waits longer each time.
 //! * It ignores a vote request of an earlier term. Without pre-vote, `elections` rejects it.
 //! * Its own read lease has no clock, and ignores leadership transfers. It is not used; see `promise`.
+//! * It assumes that its files have all that it has promised. `older_copy` makes up for files that are a copy.
 
 mod acks;
 mod admission;
@@ -33,6 +34,7 @@ mod flow;
 mod follower_reads;
 mod fork;
 mod membership;
+mod older_copy;
 mod processes;
 mod promise;
 mod raises;
@@ -76,6 +78,7 @@ pub(crate) struct Gate {
     connected: BTreeSet<MemberId>,
     acks: Acks,
     candidacy: candidacy::Candidacy,
+    copy: Option<older_copy::OlderCopy>,
     is_paused: bool,
     elections: Elections,
     failover: failover::Failover,
@@ -109,6 +112,7 @@ impl Gate {
             connected: BTreeSet::new(),
             acks: Acks::default(),
             candidacy: Default::default(),
+            copy: None,
             is_paused: false,
             elections: Elections::new(config),
             failover: failover::Failover::new(config),
@@ -129,7 +133,7 @@ impl Gate {
     /// What a peer says. What is refused is counted.
     pub(crate) fn step(&mut self, mut message: Message) -> Result<(), Refusal> {
         let from = message.from;
-        let admitted = self.admit(&mut message);
+        let admitted = (self.admit(&mut message)).and_then(|()| self.check_as_copy(&message));
         let taken = match admitted.map(|()| self.learn_commit(&mut message)) {
             Err(refusal) => Err(refusal),
             Ok(()) if self.is_early(&message) => {
@@ -173,6 +177,7 @@ impl Gate {
         // What is left of its errors: answers that come after their member was removed.
         self.step_paced(message).map_err(|_| Refusal::Stale)?;
         let only_commits = is_empty && self.committed() > committed;
+        self.withhold_support();
         let messages = &mut self.node.raft.msgs;
         if messages.len() > queued {
             messages.pop_if(|response| self.acks.is_redundant(response, only_commits));

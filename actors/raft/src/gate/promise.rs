@@ -48,8 +48,11 @@ impl Gate {
         asks_for_vote && message.term >= self.raft().term && self.promise.holds()
     }
 
-    /// The unsent response to a heartbeat, if this member follows `leader` in `term`.
+    /// The unsent response to a heartbeat, if this member follows `leader` in `term` and may add to its quorum.
     pub(crate) fn heartbeat_response(&mut self, leader: u64, term: u64) -> Option<&mut Message> {
+        if self.awaits_reports() {
+            return None;
+        }
         let raft = &mut self.node.raft;
         let follows =
             (raft.state, raft.leader_id, raft.term) == (StateRole::Follower, leader, term);

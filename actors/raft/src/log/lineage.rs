@@ -30,6 +30,18 @@ impl Log {
         self.writer().write(&append)
     }
 
+    /// Stores or removes the [mark of a copy](Lineage::copy), before Raft runs.
+    pub fn set_copy(&self, copy: Option<u32>) -> Result<(), LogError> {
+        let lineage = self.lineage()?;
+        let append = Append {
+            vote: Some(self.vote),
+            lineage: Some(Box::new(Lineage { copy, ..lineage })),
+            must_sync: true,
+            ..Append::default()
+        };
+        self.writer().write(&append)
+    }
+
     /// Prepares for a state from a peer, before Raft runs. `source` is that peer's lineage. False, and nothing changes,
     /// if the state provably lacks an entry that this member has committed.
     pub fn adopt_lineage(

@@ -14,7 +14,7 @@
 //! | `bootstrapped` | optional: Unix seconds u64 at which the member bootstrapped alone; empty after an overruled stop |
 //! | `key` | optional: the 32 bytes of the member's private Ed25519 key |
 //! | `inherited` | optional text: the apply mode at the start of the log, then the etcd version to report, if any |
-//! | `lineage` | optional protobuf: the last terms and admissions, and a restore's fingerprint, as `lineage::Lineage` |
+//! | `lineage` | optional protobuf: the last terms and admissions, a restore's fingerprint and a copy's mark, as `lineage::Lineage` |
 //! | `prewritten` | optional: number u64 and synced length u64 of a segment; a record with `incarnation` withdraws it |
 //! | `#` | secret of the log u64, serial number of the record u64 |
 //!

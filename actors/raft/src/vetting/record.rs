@@ -24,6 +24,11 @@ impl Vetting {
         self.is_unstored |= self.lineage.admissions.len() != before;
     }
 
+    /// Removes the mark of a copy.
+    pub(crate) fn clear_copy(&mut self) {
+        (self.lineage.copy, self.is_unstored) = (None, true);
+    }
+
     /// Records an admission that the log has.
     pub(crate) fn appended(&mut self, admission: Admission) {
         let admissions = &mut self.lineage.admissions;

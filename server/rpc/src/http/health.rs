@@ -243,10 +243,14 @@ impl Waiting {
         }
     }
 
-    /// Whom the member waits for, while its storage is open and it has no leader.
+    /// Whom the member waits for, while its storage is open and it has no leader. A member on a copy can also wait
+    /// beside a leader that has no quorum without it.
     pub fn lack_of_quorum(&self) -> Option<String> {
-        let has_leader = self.opened.get()?.status.raft.leader().is_some();
-        let absent_voters = self.absent_voters.get().filter(|_| !has_leader)?;
+        let raft = &self.opened.get()?.status.raft;
+        let awaits_reports =
+            (raft.vetted).read(|it| it.copy.as_ref().is_some_and(|it| !it.unreported.is_empty()));
+        let waits = raft.leader().is_none() || awaits_reports;
+        let absent_voters = self.absent_voters.get().filter(|_| waits)?;
         Some(rusd_proto::text::printable(&absent_voters()))
     }
 
@@ -289,7 +293,14 @@ impl Waiting {
     }
 
     fn answer(&self, probe: Probe) -> Option<Response<Body>> {
-        let reason = self.reason()?;
+        let mut reason = self.reason()?;
+        // `--auto-membership` does not know that a member on a copy waits.
+        let is_copy = |it: &Arc<Context>| it.status.raft.vetted.read(|it| it.copy.is_some());
+        if self.opened.get().is_some_and(is_copy)
+            && let Some(wait) = self.lack_of_quorum()
+        {
+            reason = format!("{reason}\n[-]quorum failed: {wait}");
+        }
         Some(not_sniffed(match probe.kind {
             "livez" => text(StatusCode::OK, "ok\n"),
             _ => text(

@@ -89,6 +89,18 @@ fn compressed_prefixes(settings: &Settings) -> Result<Vec<String>, ConfigError> 
         .collect())
 }
 
+fn voting_copies(settings: &Settings) -> Result<Vec<String>, ConfigError> {
+    let ids: Vec<String> = settings.get("vote-from-copy")?;
+    let is_hex = |it: &str| it.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'));
+    let is_id =
+        |it: &String| (it.strip_prefix("copy-")).is_some_and(|it| it.len() == 8 && is_hex(it));
+    if !ids.iter().all(is_id) {
+        let remedy = "give the ID that the waiting member logs, such as copy-1a2b3c4d";
+        return Err(settings.bad("vote-from-copy", remedy));
+    }
+    Ok(ids)
+}
+
 pub(super) fn raft(settings: &Settings) -> Result<Raft, ConfigError> {
     let heartbeat_ms = settings.get("heartbeat-interval")?;
     let election_ms = settings.get("election-timeout")?;
@@ -115,6 +127,7 @@ pub(super) fn raft(settings: &Settings) -> Result<Raft, ConfigError> {
         read_mode: settings.get("read-mode")?,
         leader_priority: settings.get("leader-priority")?,
         assumes_no_copy: settings.get("assume-no-copy")?,
+        voting_copies: voting_copies(settings)?,
         heartbeat_interval: Duration::from_millis(heartbeat_ms),
         election_timeout: Duration::from_millis(election_ms),
         pre_vote: settings.get("pre-vote")?,

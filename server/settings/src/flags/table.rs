@@ -329,6 +329,9 @@ pub(super) const TABLE: &[Flag] = sections! {
         "overrule-other-cluster", Text, "", Works,
             "The code that this member printed when it stopped for another cluster. The member then starts with its \
              data. Each code acts once. If the other cluster runs, both accept writes.";
+        "vote-from-copy", List, "", Works,
+            "Let a member whose files are a copy vote without waiting for every voter. Give the ID from its log, such \
+             as copy-1a2b3c4d. It acts on that copy only. Writes since the copy can be lost.";
         "initial-root-password-file", Text, "", Works,
             "Path to a file with root's password. If the store was never written, create that user and enable \
              authentication before serving any client. Any other store stays as it is. Set it on all members.";

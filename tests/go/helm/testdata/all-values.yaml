@@ -48,3 +48,4 @@ initContainers:
     image: first
     securityContext: &restricted {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
 sidecars: [{name: beside, image: beside, securityContext: *restricted}]
+maintenance: {voteFromCopy: [copy-1a2b3c4d, copy-00000001]}

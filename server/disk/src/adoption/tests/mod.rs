@@ -224,6 +224,7 @@ fn check(layout: &Layout, flags: &[&str]) -> Result<Checked, DataDirError> {
     };
     let disk = crate::Settings {
         assumes_no_copy: false,
+        voting_copies: Vec::new(),
         storage: config.storage,
         cluster: config.cluster,
         min_lease_ttl_s: 1,
