@@ -26,6 +26,7 @@ pub fn describe(incarnation: Incarnation, status: &MemberStatus) -> Process {
         claims: status.raft.vetted.read(|it| it.claims),
         applied: Some(status.raft.applied()),
         joined: status.joined.get(),
+        log_end: status.raft.log_end.get(),
         ..Process::default()
     }
 }

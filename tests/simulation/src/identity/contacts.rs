@@ -56,6 +56,9 @@ impl Cluster {
         if self.world.has(Bug::ClaimsEveryAdmission) {
             claims.held.get_or_insert_default().term = u64::MAX;
         }
+        if self.world.has(Bug::LastEntryNotReported) {
+            hello.process.log_end.get_or_insert_default().last = (0, 0);
+        }
         (hello.process.joined).take_if(|_| is_hidden || process.has_met_etcd);
         hello
     }

@@ -10,6 +10,7 @@
 mod checks;
 mod contacts;
 mod faults;
+mod older_copy;
 mod operator;
 mod process;
 mod rivals;
@@ -39,6 +40,8 @@ pub enum Scenario {
     StaleQuorum,
     /// The same, but no sighting shows the fork. That leaves the check of snapshots.
     HiddenFork,
+    /// Members are put back from copies, and know that.
+    OlderCopy,
     /// An operator changes members, moves between etcd and rusd, forces and restores, beside a copy and lost messages.
     Joint,
     /// One member is restored alone. The old members run at first, and then restart.
@@ -63,6 +66,10 @@ pub enum Bug {
     SnapshotLacksTerms,
     SnapshotLacksLeaders,
     TermsNotStored,
+    /// A copy forgets at a restart that it is one.
+    CopyMarkNotStored,
+    /// A member reports an empty log to a copy.
+    LastEntryNotReported,
     /// The key of a caller counts, and not the one at the recorded URL.
     CallersKeyCounts,
     /// A process dials before its port shows its key.
@@ -240,6 +247,7 @@ pub fn run(seed: u64, scenario: Scenario, bug: Option<Bug>, is_traced: bool) -> 
     match scenario {
         Scenario::Copies => cluster.run_copies(),
         Scenario::StaleQuorum | Scenario::HiddenFork => cluster.run_stale_quorum(),
+        Scenario::OlderCopy => cluster.run_older_copies(),
         Scenario::Joint => cluster.run_joint(),
         Scenario::RestoredAlone => cluster.run_restored_alone(),
         Scenario::EmptyFirstMember => cluster.run_empty_first_member(),

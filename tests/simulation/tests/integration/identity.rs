@@ -65,6 +65,17 @@ fn an_empty_first_member_yields_to_its_cluster_and_to_no_stranger() {
 }
 
 #[test]
+fn a_member_that_knows_it_is_a_copy_loses_no_write_and_starts_by_itself() {
+    let events = [
+        "clusters moved whole",
+        "copies beside etcd",
+        "copies that lack writes",
+        "moves beside a leader",
+    ];
+    explore(Scenario::OlderCopy, &events);
+}
+
+#[test]
 fn a_stale_quorum_replaces_no_committed_entry() {
     explore(Scenario::StaleQuorum, &["stops for a forked quorum"]);
 }
@@ -118,6 +129,8 @@ found! {
     a_snapshot_without_terms_is_found: SnapshotLacksTerms, HiddenFork, 1, "replaces committed entries";
     a_snapshot_without_leaders_is_found: SnapshotLacksLeaders, HiddenFork, 3, "replaces committed entries";
     terms_lost_in_a_restart_are_found: TermsNotStored, HiddenFork, 6, "replaces committed entries";
+    a_copy_that_forgets_its_mark_is_found: CopyMarkNotStored, OlderCopy, 1, "two quorums";
+    a_copy_that_votes_for_an_older_log_is_found: LastEntryNotReported, OlderCopy, 1, "two quorums";
     a_key_that_a_caller_shows_is_found: CallersKeyCounts, Joint, 1, "serves an intruder";
     a_key_that_is_shown_late_is_found: KeyShownLate, Joint, 1, "refuses the key";
     a_lost_publication_is_found: PublicationNotRepeated, Joint, 6, "a start is late";
