@@ -92,3 +92,27 @@ async fn a_moved_cluster_starts_by_itself_and_the_overrule_acts_on_one_copy() {
     cluster.launch_with(1, &[&advice]);
     assert_ne!(waits_for(&mut cluster, "m3").await, advice);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copies_of_different_times_advise_the_force_of_the_newest() {
+    let mut cluster = Cluster::start(3);
+    let mut copies = Vec::new();
+    for member in 0..3 {
+        insist(&cluster, &[member], "k", &member.to_string()).await;
+        copies.push(cold_copy(&mut cluster, member).await);
+        cluster.restart(member);
+    }
+    (0..3).for_each(|it| cluster.kill(it));
+    for (member, older) in copies.iter().enumerate() {
+        put_back(older, &cluster.data_dir_of(member));
+    }
+    (0..3).for_each(|it| cluster.launch(it));
+    for member in [0, 1] {
+        let advice = "start the one with the newest log with --force-new-cluster";
+        cluster.server(member).wait_for_log(advice);
+        assert_eq!(cluster.server(member).wait().code(), Some(1));
+    }
+    cluster.stop(2);
+    cluster.launch_with(2, &["--force-new-cluster"]);
+    serve(&mut cluster, &[2], "2").await;
+}

@@ -105,8 +105,11 @@ fn lost_data(path: &Path, reason: &str) -> String {
         ),
         false => format!(
             "this member has lost data, and may neither vote nor serve: {reason}. Was its data directory emptied, or \
-             replaced by an older copy? If the current one exists, put it back. Otherwise remove the member from the \
-             cluster (etcdctl member remove), delete the directory with the log in {path}, and add it again"
+             replaced by an older copy? If the current one exists, put it back. Otherwise, if the other members have a \
+             quorum, remove this one (etcdctl member remove), delete the directory with the log in {path}, and add it \
+             again. If they have none, as when all members were put back from copies of different times, stop all \
+             members and start the one with the newest log with --force-new-cluster. `rusdutl check` shows where a \
+             log ends"
         ),
     }
 }
