@@ -123,6 +123,7 @@ pub struct Node {
     exit: Option<Pending<()>>,
     threads: Threads,
     tuner: Tuner,
+    clearance: Arc<backup::Clearance>,
     stops: Vec<Port<Stop>>,
     handover: Port<rusd_messages::leadership::HandOver>,
     marker: PromiseMarker,
@@ -178,7 +179,7 @@ impl Node {
         let marker = PromiseMarker::open(data_dir, actors.raft.read_lease)?;
         let backup = backup::prepare(backup, &disk, data_dir);
         let (graph, raft) = Graph::start(actors, auth, (disk, &later), &threads, budget, &marker)?;
-        let backup = backup.start(&graph, &threads)?;
+        let backup = backup.start(&graph, &threads, gate.clone())?;
         let monitor = DiskMonitor::start(files, &engines, identity.member, &graph)?;
         let (ends, own) = supervision::start(later, &graph, &threads, &requests, &monitor.budget);
         let handover = graph.ports.leadership.hand_over.clone();
@@ -197,6 +198,7 @@ impl Node {
         data_dir.share();
         Ok(Self {
             tuner,
+            clearance: backup.clearance(),
             peers: peering.server(api.clone()),
             compares_at_start: peering.compares_at_start,
             removed: peering.removed,
@@ -230,6 +232,11 @@ impl Node {
     /// Resolves once the revision is raised, if a recovery has asked for that. Call it after [`Self::joined`].
     pub(crate) async fn raised(&self) {
         self.raising.settle(self.api.context()).await;
+    }
+
+    /// Resolves unless the backup archive shows that another cluster has taken this one's place.
+    pub(crate) async fn cleared(&self) {
+        self.clearance.wait().await;
     }
 
     /// Whether a raise of the revision is due, done or skipped.

@@ -194,7 +194,7 @@ async fn serve(
     // Others may have to be heard before this member has joined them.
     server.serve_peers(node.peers());
     end.removed = node.removed();
-    let when_stuck = once_stuck(&waiting, node.context(), node.peers().peers, || {
+    let when_stuck = once_stuck(&waiting, &gate, node.context(), node.peers().peers, || {
         server.accept_probes(&mut listeners, &http);
     });
     // Members of a new cluster wait for each other, and may have to be told that nobody comes.
@@ -243,10 +243,11 @@ async fn once_waiting(gate: &StartGate, is_automatic: bool, accept: impl FnOnce(
     std::future::pending().await
 }
 
-/// Lets the probes see the node. The future calls `accept` once a full disk or the lack of a quorum delays the join, and
-/// logs whom the member waits for.
+/// Lets the probes see the node. The future calls `accept` once a full disk, the lack of a quorum or a successor delays
+/// the member, and logs whom the member waits for.
 fn once_stuck(
     waiting: &Waiting,
+    gate: &StartGate,
     context: Arc<Context>,
     peers: Arc<Peers>,
     accept: impl FnOnce(),
@@ -260,7 +261,9 @@ fn once_stuck(
         });
         let (mut accept, logged) = (Some(accept), Seldom::default());
         while timeout(QUORUM_WAIT, &mut when_full).await.is_err() {
-            if let Some(reason) = waiting.lack_of_quorum() {
+            if gate.waiting.borrow().is_some() {
+                accept.take().into_iter().for_each(|it| it());
+            } else if let Some(reason) = waiting.lack_of_quorum() {
                 accept.take().into_iter().for_each(|it| it());
                 if logged.due("quorum", 1).is_some() {
                     warn!(reason, "the member waits for a leader");
@@ -280,8 +283,13 @@ async fn ready(
     meanwhile: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
     let listening = OptionFuture::from(copy.map(StartGate::listen_as_copy));
+    let joined = async {
+        join(node.joined(), listening).await.0?;
+        node.cleared().await;
+        Ok::<(), NodeError>(())
+    };
     tokio::select! {
-        (joined, _) = join(node.joined(), listening) => joined?,
+        joined = joined => joined?,
         () = meanwhile.then(|()| std::future::pending()) => {}
     }
     OptionFuture::from(membership.map(Membership::serves)).await;
@@ -291,6 +299,7 @@ async fn ready(
         settled.map_err(NodeError::Credentials)?;
     }
     node.peers().peers.vetting().begin_serving();
+    rusd_messages::Writer::of(&node.context().status.serving).set(true);
     Ok(())
 }
 

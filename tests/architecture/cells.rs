@@ -20,6 +20,7 @@ const WRITERS: &[(&str, &str)] = &[
     ("peers", "actors/leadership/src/actor.rs"),
     ("raft", "actors/raft/src/core/mod.rs"),
     ("relaying", "server/api/src/relaying.rs"),
+    ("serving", "src/server/mod.rs"),
     ("snapshot_refused", "server/peer/src/snapshot/receive.rs"),
     ("stopping", "src/server/mod.rs"),
     ("ticked", "actors/mvcc/src/start.rs"),

@@ -68,6 +68,7 @@ const TIMERS: &[(&str, usize, &str)] = &[
     ("server/net/src/listen/window/resets.rs", 1, "paces the reads of one connection"),
     ("server/net/src/connect.rs", 1, "staggers the addresses of one dial"),
     ("server/net/src/names.rs", 2, "retries a DNS lookup"),
+    ("src/node/backup/clearance.rs", 1, "the clock of the check for a successor, before the member serves"),
     ("src/node/backup/mod.rs", 1, "a proof waits until the archive has the member's state"),
     ("src/node/initial_root.rs", 1, "pauses after a failed proposal, before the member serves"),
     ("src/node/membership/mod.rs", 1, "the clock of the membership actor, which runs before the node"),

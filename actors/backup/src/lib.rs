@@ -22,6 +22,7 @@ mod metrics;
 mod relation;
 mod retention;
 mod start;
+mod succession;
 mod worker;
 
 pub use self::core::{
@@ -31,4 +32,5 @@ pub use actor::Backup;
 pub use job::{Job, Listing, Maintained, Outcome, Proof, Proved, Survey, Task, Uploaded};
 pub use lineage::{FormerLog, Lineage};
 pub use start::{Ports, Settings, mailbox, start};
+pub use succession::AfterListing;
 pub use worker::{Member, Worker};

@@ -180,6 +180,7 @@ impl Shared {
         is_canceled: &dyn Fn() -> bool,
         work: impl FnOnce(&Worker<'_>) -> T,
     ) -> Result<T, ArchiveError> {
+        self.member.await_clearance();
         Ok(work(&Worker {
             id: self.settings.config.member,
             member: &*self.member,

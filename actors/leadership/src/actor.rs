@@ -88,6 +88,7 @@ impl Leadership {
         Facts {
             condition: status.log_fault().unwrap_or_default(),
             raft: self.raft_facts(),
+            is_starting: !status.serving.get(),
             undialed: reporting.iter().copied().filter(lacks_stream).collect(),
             reporting,
             legacy,

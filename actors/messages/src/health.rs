@@ -83,6 +83,9 @@ pub struct Summary {
     /// The number of its [`Condition`]. Read it with [`Report::condition`], because release 2.0.0 sends none.
     #[prost(int32, optional, tag = "11")]
     pub condition_number: Option<i32>,
+    /// Whether its process has yet to serve clients. Release 2.0.0 never says so.
+    #[prost(bool, tag = "20")]
+    pub is_starting: bool,
 }
 
 /// How long a report counts. A member sends one each second.

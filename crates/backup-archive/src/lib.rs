@@ -16,6 +16,7 @@
 //!   lines      how timelines descend from each other                intent   keeps a timeline to one log
 //!   provenance what a member stores about its timelines             removal  an operator removes a line
 //!   listing    lists only the parts that a task needs               liveness whether a cluster still uploads
+//!   successor  which cluster has taken a member's place
 //! ```
 //!
 //! Every call blocks. None may be made inside an async runtime.
@@ -47,6 +48,7 @@ mod sealing;
 pub mod segment;
 mod spool;
 mod store;
+mod successor;
 pub mod time;
 mod verify;
 mod write_behind;
@@ -72,4 +74,5 @@ pub use scratch::Guard;
 pub use sealing::{Identities, Recipients};
 pub use spool::Spooled;
 pub use store::{Access, Notice, Store};
+pub use successor::Successor;
 pub use verify::Piece;

@@ -208,6 +208,11 @@ impl Lines {
         later > earlier && (end.index, end.time_ms) <= self.link(catalog, later, earlier).follows
     }
 
+    /// Whether `later` has sealed `earlier`. Only the cluster that wrote a timeline seals it.
+    pub(crate) fn has_sealed(&self, catalog: &Catalog, later: u32, earlier: u32) -> bool {
+        self.link(catalog, later, earlier).follows.1 == u64::MAX
+    }
+
     /// The last index and time of a timeline that any later one follows.
     pub(crate) fn followed(&self, catalog: &Catalog, earlier: u32) -> Option<(u64, u64)> {
         let later = catalog.timelines.keys().filter(|it| **it > earlier);

@@ -1,5 +1,6 @@
 //! Starts the backup actor, and shows it this member: the log, the published state, and pins.
 
+mod clearance;
 mod guards;
 mod line;
 pub(crate) mod obstacles;
@@ -7,10 +8,12 @@ mod placement;
 mod presence;
 pub(crate) mod restore;
 
+use super::StartGate;
 use super::clock::unix_ms;
 use super::graph::Graph;
 use super::millis;
 use super::threads::Threads;
+pub(crate) use clearance::Clearance;
 use placement::Placement;
 pub(super) use presence::has_backup;
 use rusd_backup::{
@@ -56,7 +59,7 @@ pub(super) struct Prepared(
 );
 
 /// The ports of the running actor. None without `--backup-url`.
-pub(super) struct Running(Option<Ports>, Arc<Archives>);
+pub(super) struct Running(Option<Ports>, Arc<Archives>, Arc<Clearance>);
 
 pub(super) fn prepare(parts: Option<BackupParts>, disk: &Disk, data_dir: &DataDir) -> Prepared {
     let prepared = parts.map(|parts| {
@@ -84,9 +87,14 @@ pub(super) fn prepare(parts: Option<BackupParts>, disk: &Disk, data_dir: &DataDi
 
 impl Prepared {
     /// Starts the actor. Raft has not started yet, so it has truncated nothing that the backup needs.
-    pub fn start(self, graph: &Graph, threads: &Threads) -> io::Result<Running> {
+    pub fn start(
+        self,
+        graph: &Graph,
+        threads: &Threads,
+        gate: Arc<StartGate>,
+    ) -> io::Result<Running> {
         let Some((parts, config, log, store, placement)) = self.0 else {
-            return Ok(Running(None, Arc::default()));
+            return Ok(Running(None, Arc::default(), Clearance::granted()));
         };
         let rusd_settings::Backup {
             location,
@@ -105,6 +113,7 @@ impl Prepared {
         options.lineage = stored.lineage;
         let archives = Arc::<Archives>::default();
         archives.publish(stored.provenance.archives());
+        let clearance = Clearance::check(location.clone(), stored.provenance.clone(), graph, gate);
         let member = LiveMember {
             store,
             lineage: Mutex::new((stored, true)),
@@ -123,6 +132,7 @@ impl Prepared {
             more_identities: identities,
             archives: archives.clone(),
             raise: self.1,
+            clearance: clearance.clone(),
         };
         if let Some(last) = member.log.last_index() {
             member.amend(&|it| it.limit_to(last.0));
@@ -141,7 +151,7 @@ impl Prepared {
             (options, identity),
             Arc::new(member),
         )?;
-        Ok(Running(Some(ports), archives))
+        Ok(Running(Some(ports), archives, clearance))
     }
 }
 
@@ -149,6 +159,10 @@ impl Running {
     /// Lets the backup ask the other members about their archives, and respond to them.
     pub fn connect(&self, peers: &Arc<Peers>) {
         self.1.connect(peers);
+    }
+
+    pub(crate) fn clearance(&self) -> Arc<Clearance> {
+        self.2.clone()
     }
 
     pub fn orders(&self) -> Option<Port<BackUp>> {
@@ -181,6 +195,7 @@ struct LiveMember {
     more_identities: Vec<PathBuf>,
     archives: Arc<Archives>,
     raise: RaiseView,
+    clearance: Arc<Clearance>,
 }
 
 /// Sends a request to an actor and blocks for the reply.
@@ -295,6 +310,10 @@ impl Member for LiveMember {
 
     fn now_ms(&self) -> u64 {
         self.clock.now_ms()
+    }
+
+    fn await_clearance(&self) {
+        self.clearance.block();
     }
 
     fn surroundings(&self) -> Surroundings {

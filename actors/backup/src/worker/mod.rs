@@ -46,6 +46,9 @@ pub trait Member {
     /// A monotonic clock.
     fn now_ms(&self) -> u64;
 
+    /// Blocks until the member may use its archive. A member whose cluster has a successor may never use it.
+    fn await_clearance(&self) {}
+
     /// What it knows besides its sample.
     fn surroundings(&self) -> Surroundings {
         Surroundings::default()

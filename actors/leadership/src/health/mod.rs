@@ -88,6 +88,8 @@ pub struct Facts {
     pub raft: priority::Facts,
     /// Whether it has published itself through the log.
     pub has_joined: bool,
+    /// Whether it has yet to serve clients.
+    pub is_starting: bool,
     /// All voters.
     pub voters: BTreeSet<MemberId>,
     /// The connected peers that support reports.
@@ -283,6 +285,7 @@ impl Health {
         summary.can_lead = serves && report.sync_ms < Some(self.config.interval_ms);
         summary.is_backing_off = self.placement.is_backing_off(self.now_ms);
         summary.is_ready = serves && self.readiness.has_passed();
+        summary.is_starting = facts.is_starting;
         summary.priority = self.config.priority;
         report
     }

@@ -95,6 +95,12 @@ impl Connections {
         }
     }
 
+    /// Whether a voter is connected, and serves clients. etcd sends no reports, and serves whenever it has a quorum.
+    pub fn serves(&self, voter: MemberId) -> bool {
+        self.is_etcd(voter)
+            .is_some_and(|is_etcd| is_etcd || self.health().serves(voter))
+    }
+
     /// The connection with a member, if there is one.
     pub fn get(&self, member: MemberId) -> Option<Connection> {
         let all = self.0.read().unwrap_or_else(PoisonError::into_inner);

@@ -68,6 +68,12 @@ impl PeerHealth {
         (locked(&self.reports).get(&peer)).is_some_and(|it| it.1.condition().is_paused())
     }
 
+    /// Whether the newest report of a peer says that it is a voter that serves clients.
+    pub(super) fn serves(&self, peer: MemberId) -> bool {
+        (locked(&self.reports).get(&peer))
+            .is_some_and(|(_, it)| it.summary.is_ready && !it.summary.is_starting)
+    }
+
     /// What the newest report of a connected peer says. etcd sends none, and a new connection has none yet.
     pub(super) fn condition(&self, peer: MemberId, now_ms: u64, election_ms: u64) -> Condition {
         match locked(&self.reports).get(&peer) {

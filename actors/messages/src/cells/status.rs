@@ -36,6 +36,8 @@ pub struct MemberStatus {
     /// An applied index by which this start of the member was committed. The process then has all earlier entries.
     /// Writer: the node, once.
     pub joined: Arc<Value<Option<Index>>>,
+    /// The member has begun to serve clients. Writer: the server.
+    pub serving: Arc<Flag>,
     /// The member has begun to shut down. Writer: the server.
     pub stopping: Arc<Flag>,
     /// The log was paused or overrun, and this member has not caught up since. Writer: the relay.

@@ -113,6 +113,14 @@ impl<'a> Lister<'a> {
         Ok(is_found)
     }
 
+    /// It takes about two requests, however long the logs are.
+    pub(crate) fn has_several_timelines(&mut self) -> Result<bool> {
+        match self.next_timeline(DIGITS.0)? {
+            Some(first) => Ok(self.next_timeline(&end_of(first))?.is_some()),
+            None => Ok(false),
+        }
+    }
+
     fn next_timeline(&mut self, after: &str) -> Result<Option<u32>> {
         let mut found = None;
         self.pages.scan("", after, &mut |rows, _| {
