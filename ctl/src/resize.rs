@@ -47,12 +47,15 @@ struct Resize<'a> {
 }
 
 fn has_only(members: &[Member], names: &[String]) -> bool {
-    members.iter().all(|it| names.contains(&it.name))
+    members
+        .iter()
+        .all(|it| it.is_standby() || names.contains(&it.name))
 }
 
 fn has_exactly(members: &[Member], names: &[String]) -> bool {
     let votes = |name: &String| members.iter().any(|it| it.name == *name && !it.is_learner);
-    members.len() == names.len() && has_only(members, names) && names.iter().all(votes)
+    let counted = members.iter().filter(|it| !it.is_standby());
+    counted.count() == names.len() && has_only(members, names) && names.iter().all(votes)
 }
 
 impl Resize<'_> {
@@ -166,10 +169,11 @@ impl Resize<'_> {
 
     /// Nothing can change, but nothing may have to.
     async fn without_support(&mut self, client: &Client, to: &Connection) -> Result<Progress> {
-        let (members, size) = (
+        let (mut members, size) = (
             client.members(to, true).await?.members,
             self.request.size as usize,
         );
+        members.retain(|it| !it.is_standby());
         self.intended = match self.request.members.is_empty() {
             true => members.iter().map(|it| it.name.clone()).collect(),
             false => self.request.members.iter().take(size).cloned().collect(),

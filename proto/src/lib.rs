@@ -36,6 +36,7 @@ pub mod release;
 pub mod request;
 pub mod response;
 pub mod shell;
+pub mod standby;
 pub mod text;
 pub mod txn_parts;
 pub mod units;

@@ -205,7 +205,7 @@ impl Unstarted {
             true => open_forced(open, &mut log, (&data_dir.store, identity), &cluster)?,
             false => check_may_start(&log).and_then(|()| open(&mut log))?,
         };
-        cluster.check_learners(opened.machine.members().learners())?;
+        cluster.check_learners(opened.machine.members().limited_learners())?;
         Ok(Self {
             is_sole_copy: !assumes_no_copy && raise::is_sole_copy(data_dir, &log, identity.member),
             log,

@@ -99,7 +99,7 @@ fn check_limits(
     if !forces {
         settings
             .cluster
-            .check_learners(outline.members.learners())?;
+            .check_learners(outline.members.limited_learners())?;
     }
     super::inherited::read(log).map(drop)
 }

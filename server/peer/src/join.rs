@@ -216,7 +216,9 @@ fn check_own(cluster: &Cluster, found: &Found, own: &MemberJson) -> Result<Membe
         return Err(JoinError::Bootstrapped(MemberId(own.id)));
     }
     let members = found.members.iter();
-    cluster.check_learners(members.filter(|member| member.is_learner).count())?;
+    let limited =
+        members.filter(|it| it.is_learner && !rusd_proto::standby::is_standby_name(&it.name));
+    cluster.check_learners(limited.count())?;
     Ok(MemberId(own.id))
 }
 

@@ -64,7 +64,7 @@ impl Cluster {
             id if connected.contains_key(&id) => !connections.is_rusd(id),
             id => !it.client_ur_ls.is_empty() && !published.incarnations.contains_key(&id),
         };
-        Box::new(View {
+        let view = View {
             cluster: self.context.cluster.0,
             member: own.0,
             leader: status.raft.leader().map_or(0, |it| it.0),
@@ -85,7 +85,8 @@ impl Cluster {
                 .map(|it| it.id)
                 .collect(),
             intent,
-        })
+        };
+        Box::new(view.without_standbys())
     }
 
     /// Names a peer that has committed other entries than this member.
@@ -118,7 +119,10 @@ impl Cluster {
     pub(super) async fn add(&self, member: &Member) -> Result<(), EtcdError> {
         let change = Change::Add {
             member: record_of(member),
-            learners_max: Some(1),
+            learners_max: Some(rusd_proto::standby::learners_max(
+                &self.context.members(),
+                1,
+            )),
         };
         self.context
             .change_member(MemberId(member.id), change)

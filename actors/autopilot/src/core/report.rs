@@ -151,6 +151,20 @@ pub struct View {
 }
 
 impl View {
+    /// Leaves out the [standbys](rusd_proto::standby), which the core neither manages nor waits for. A learner that the
+    /// intent names is no standby, whatever its name. One that runs etcd stays, because it turns the core off.
+    #[must_use]
+    pub fn without_standbys(mut self) -> Self {
+        let seats = self.intent.iter().flat_map(|it| &it.seats);
+        self.members.retain(|it| {
+            !(it.is_learner && rusd_proto::standby::is_standby_name(&it.name))
+                || it.id == self.member
+                || self.unsupported.contains(&it.id)
+                || seats.clone().any(|seat| seat.member == it.id)
+        });
+        self
+    }
+
     pub(super) fn leads(&self) -> bool {
         self.leader == self.member
     }

@@ -23,7 +23,13 @@ pub(crate) fn automatic(cluster: &Observed<'_>, found: &mut Findings) {
             .details(it)
             .is_some_and(|it| !it.settings.is_empty() && it.membership.is_none())
     };
-    let manual = names(cluster.members.iter().filter(is_manual));
+    let manual = names(
+        cluster
+            .members
+            .iter()
+            .filter(|it| !it.listed.is_standby())
+            .filter(is_manual),
+    );
     let finish = "Run this release with --auto-membership on every member. Until then, use `etcdctl member`.";
     if !first.off.is_empty() {
         found.add(

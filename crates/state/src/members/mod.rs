@@ -134,9 +134,17 @@ impl Members {
     }
 
     /// How many have no vote.
-    pub fn learners(&self) -> usize {
+    pub(crate) fn learners(&self) -> usize {
         let members = self.members.iter();
         members.filter(|member| member.is_learner).count()
+    }
+
+    /// How many count against `--max-learners`.
+    pub fn limited_learners(&self) -> usize {
+        self.members
+            .iter()
+            .filter(|it| it.is_limited_learner())
+            .count()
     }
 
     /// Whether several voters have started, so that the data is in more than one place.

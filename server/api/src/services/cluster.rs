@@ -17,7 +17,7 @@ use rusd_proto::conf_change::{Change, ConfChange};
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::quorum::{self, Condition};
 use rusd_proto::request::RequestIds;
-use rusd_proto::{EtcdError, derived_ids};
+use rusd_proto::{EtcdError, derived_ids, standby};
 use rusd_settings::{EtcdUrl, Urls};
 use rusd_state::members::quorum::View;
 
@@ -64,7 +64,8 @@ impl Api {
             if member.is_learner {
                 cluster.may_add_learner().await?;
             }
-            let learners_max = member.is_learner.then_some(cluster.learners_max());
+            let learners_max = (member.is_learner)
+                .then(|| standby::learners_max(&cluster.members(), cluster.learners_max()));
             let change = Change::Add {
                 member: member.clone(),
                 learners_max,

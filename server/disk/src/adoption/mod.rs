@@ -192,7 +192,7 @@ impl EtcdDir {
         }
         let adoptee = self.read_member(places, settings.catch_up_entries)?;
         settings.check_member(&adoptee, &places.wal)?;
-        let learners = adoptee.state()?.members().learners();
+        let learners = adoptee.state()?.members().limited_learners();
         settings.disk.cluster.check_learners(learners)?;
         Ok((adoptee, wal_checksum))
     }
