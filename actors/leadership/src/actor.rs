@@ -4,7 +4,7 @@ use crate::core::Core;
 use crate::health::{Facts, Move};
 use crate::notifier::{Changed, Notifier};
 use crate::priority::{self, PriorityConfig};
-use crate::report;
+use crate::{metrics, report};
 use actix::{Actor, ActorContext, Context};
 use rusd_messages::cells::connections::Connections;
 use rusd_messages::cells::outbox::Outbox;
@@ -42,6 +42,8 @@ pub struct Leadership {
     notifier: Arc<Notifier>,
     /// It waits for the next tick.
     handover: Option<HandOver>,
+    /// The standbys whose lag is exported.
+    standbys: Vec<MemberId>,
 }
 
 impl Actor for Leadership {
@@ -59,6 +61,7 @@ impl Leadership {
             links,
             notifier,
             handover: None,
+            standbys: Vec::new(),
         }
     }
 
@@ -136,6 +139,7 @@ impl Ticking for Leadership {
         shared.set_short(health.peers_short());
         shared.set_room(health.peers_room());
         shared.set_awaited(health.awaited().to_vec());
+        metrics::standby_lags(&mut self.standbys, &effects.standby_lags_ms);
         for cause in effects.changed {
             report::sickness(health, cause);
         }

@@ -3,11 +3,13 @@
 use crate::commands::Commands;
 use crate::health::{Cause, Facts, Health, Move};
 use crate::priority::{self, Priorities, PriorityConfig};
+use crate::standby_lag::StandbyLag;
 use rusd_messages::health::Report;
 use rusd_messages::leadership::{LeaderCommand, LeaderMove, Notice};
 use rusd_messages::{MemberId, Published};
 use rusd_proto::etcdserverpb::AlarmType;
 use rusd_proto::quorum::{Condition, STALLED_AFTER_MS, majority};
+use std::collections::BTreeMap;
 
 /// What to do after a tick.
 pub(crate) struct Effects {
@@ -18,6 +20,8 @@ pub(crate) struct Effects {
     pub(crate) transfer: Option<Move>,
     /// The causes of sickness that have begun or ended.
     pub(crate) changed: Vec<Cause>,
+    /// The lag of each standby that runs rusd. Only the leader has any, because only its link to a standby counts.
+    pub(crate) standby_lags_ms: BTreeMap<MemberId, u64>,
 }
 
 /// See the module.
@@ -26,6 +30,7 @@ pub(crate) struct Core {
     health: Health,
     priorities: Priorities,
     commands: Commands,
+    standby_lag: StandbyLag,
     voters: Vec<MemberId>,
     is_corrupt: bool,
     pub(crate) has_joined: bool,
@@ -38,6 +43,7 @@ impl Core {
             health: Health::new(config),
             priorities: Priorities::new(config),
             commands: Commands::default(),
+            standby_lag: StandbyLag::default(),
             voters: Vec::new(),
             is_corrupt: false,
             has_joined: false,
@@ -52,6 +58,8 @@ impl Core {
     pub(crate) fn changed(&mut self, published: &Published) {
         let voters = published.members.iter().filter(|it| !it.is_learner);
         self.voters = voters.map(|it| MemberId(it.id)).collect();
+        let standbys = published.members.iter().filter(|it| it.is_standby());
+        self.standby_lag.track(standbys.map(|it| MemberId(it.id)));
         self.is_corrupt = published.has_alarm_of(self.config.member, AlarmType::Corrupt);
     }
 
@@ -82,6 +90,11 @@ impl Core {
             && !is_late
             && self.votes_in_quorum(&facts);
 
+        let mut standby_lags_ms =
+            (self.standby_lag).tick(now_ms, facts.raft.committed.0, &facts.reports);
+        let leads = facts.raft.leader == Some(self.config.member);
+        standby_lags_ms.retain(|id, _| leads && !facts.legacy.contains(id));
+
         let (term, notice) = (facts.raft.term, self.priorities.tick(now_ms, &facts.raft));
         let before = Cause::ALL.map(|it| (it, self.health.has(it)));
         let effects = self.health.tick(now_ms, facts);
@@ -93,6 +106,7 @@ impl Core {
             .filter(|it| self.health.has(it.0) != it.1);
         Effects {
             notice,
+            standby_lags_ms,
             report: effects.report,
             transfer: effects.transfer,
             changed: changed.map(|it| it.0).collect(),

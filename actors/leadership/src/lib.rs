@@ -13,7 +13,8 @@
 //! | [`health`] | judges this member; its `placement` decides on every move |
 //! | [`priority`] | bids for `--leader-priority`, and ranks the bids for `placement` |
 //! | `commands` | remembers which commands Raft does not have yet |
-//! | `core` | runs those three |
+//! | `standby_lag` | measures how far each standby is behind, from the same reports |
+//! | `core` | runs those four |
 //! | `actor`, `start`, `notifier`, `report`, `metrics` | the shell |
 
 #![forbid(unsafe_code)]
@@ -27,6 +28,7 @@ mod metrics;
 mod notifier;
 pub mod priority;
 mod report;
+mod standby_lag;
 mod start;
 
 pub use actor::{Leadership, Links};

@@ -1,8 +1,10 @@
-//! The metrics of health and leader priority.
+//! The metrics of health, leader priority and standbys.
 
 use crate::health::Cause;
-use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
-use rusd_messages::metrics::{counter, counters, gauge, gauges};
+use prometheus::{GaugeVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts};
+use rusd_messages::MemberId;
+use rusd_messages::metrics::{counter, counters, gauge, gauges, registered};
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 static PRIORITY: LazyLock<IntGauge> = LazyLock::new(|| {
@@ -34,6 +36,27 @@ static SICK_TRANSFERS: LazyLock<IntCounterVec> = LazyLock::new(|| {
         &["cause"],
     )
 });
+
+static STANDBY_LAG: LazyLock<GaugeVec> = LazyLock::new(|| {
+    let help = "On the leader: the time since a standby was last known to have every write.";
+    registered(GaugeVec::new(
+        Opts::new("rusd_standby_lag_seconds", help),
+        &["member_id"],
+    ))
+});
+
+/// Exports exactly these lags. `shown` has the standbys of the previous call.
+pub(crate) fn standby_lags(shown: &mut Vec<MemberId>, lags_ms: &BTreeMap<MemberId, u64>) {
+    for gone in shown.drain(..).filter(|it| !lags_ms.contains_key(it)) {
+        drop(STANDBY_LAG.remove_label_values(&[&gone.to_string()]));
+    }
+    for (id, lag_ms) in lags_ms {
+        STANDBY_LAG
+            .with_label_values(&[&id.to_string()])
+            .set(*lag_ms as f64 / 1_000.0);
+        shown.push(*id);
+    }
+}
 
 pub(crate) fn sick(cause: Cause, is_sick: bool) {
     SICK.with_label_values(&[cause.name()]).set(is_sick.into());

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 const STALL_METRIC: &str = "rusd_write_stall_seconds";
 pub(crate) const SICK_METRIC: &str = "rusd_member_sick";
+pub(crate) const STANDBY_LAG_METRIC: &str = "rusd_standby_lag_seconds";
 
 /// A part of [`metric_prefixes`].
 pub(crate) const METRIC_PREFIXES: [&str; 6] = [
@@ -34,6 +35,7 @@ pub fn metric_prefixes() -> Vec<&'static str> {
         "rusd_memory_",
         STALL_METRIC,
         SICK_METRIC,
+        STANDBY_LAG_METRIC,
     ];
     [&METRIC_PREFIXES[..], &others].concat()
 }
@@ -337,6 +339,11 @@ impl Member {
     }
 }
 
+/// Whether the round trip between two members can delay a write. A standby is meant to be far away.
+pub(crate) fn delays_writes(one: &Member, other: &Member) -> bool {
+    one.listed.id != other.listed.id && !one.listed.is_standby() && !other.listed.is_standby()
+}
+
 impl Cluster {
     /// The members that are not learners.
     pub fn voters(&self) -> impl Iterator<Item = &Member> {
@@ -373,10 +380,11 @@ impl Cluster {
         (applied > 0).then(|| commit.saturating_sub(applied))
     }
 
-    /// The highest 99th percentile of the round trips from a member to its peers.
+    /// The highest 99th percentile of the round trips from a member to its peers, other than standbys.
     pub(crate) fn round_trip_p99(&self, from: &Member) -> Option<f64> {
         self.members
             .iter()
+            .filter(|peer| !peer.listed.is_standby())
             .filter_map(|peer| from.round_trip_p99(peer))
             .reduce(f64::max)
     }

@@ -31,7 +31,7 @@ pub struct MemberReport {
     pub kind: Option<&'static str>,
     /// The etcd version that it reports.
     pub version: Option<String>,
-    /// `leader`, `voter` or `learner`.
+    /// `leader`, `voter`, `learner` or `standby`.
     pub role: &'static str,
     /// `healthy`, `unhealthy`, `unreachable`, or `unknown` if only its peers can reach it. A member that serves but
     /// is sick has `full-disk`, `broken-link`, `starved`, `slow-disk` or `slow-network`.
@@ -39,6 +39,9 @@ pub struct MemberReport {
     pub health: &'static str,
     /// Committed entries that it has not applied.
     pub lag_entries: Option<u64>,
+    /// Of a standby: the time since it was last known to have every write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lag_seconds: Option<f64>,
     /// The size of its database.
     pub db_bytes: Option<i64>,
     /// Negative if the quota is disabled.
@@ -104,6 +107,7 @@ impl From<Report> for DoctorResponse {
             role: it.role.into(),
             health: it.health.into(),
             lag_entries: it.lag_entries,
+            lag_seconds: it.lag_seconds,
             db_bytes: it.db_bytes,
             quota_bytes: it.quota_bytes,
             fsync_p99_seconds: it.fsync_p99_seconds,

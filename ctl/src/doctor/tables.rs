@@ -80,7 +80,10 @@ fn member_row(member: &MemberReport, rusd_version: Option<&str>) -> [String; 10]
             Some(own) => format!("{own} as {reported}"),
             None => reported.clone(),
         }),
-        Some(member.role.into()),
+        Some(match member.lag_seconds {
+            Some(seconds) => format!("{} ({seconds:.1} s behind)", member.role),
+            None => member.role.into(),
+        }),
         Some(member.health.into()),
         member.db_bytes.map(text::bytes),
         member.quota_bytes.map(quota_text),

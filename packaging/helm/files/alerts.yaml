@@ -72,6 +72,16 @@ groups:
           summary: A member is sick. Clients may not notice it until another member fails.
           description: '{{ $labels.instance }} is sick ({{ $labels.cause }}). `rusdctl doctor` has the remedy.'
           runbook_url: docs/health.md#sick-members
+      - alert: rusdStandbyBehind
+        # Only the leader exports the lag.
+        expr: max by (job, member_id) (rusd_standby_lag_seconds) > 30
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: A failover to the standby would lose recent writes.
+          description: 'The standby {{ $labels.member_id }} is up to {{ $value | humanizeDuration }} behind.'
+          runbook_url: docs/reference/doctor.md#a-standby-that-is-behind
       - alert: rusdFrequentElections
         # A rollout of five members can move the leader five times.
         expr: max by (job) (increase(etcd_server_leader_changes_seen_total[15m])) > 6

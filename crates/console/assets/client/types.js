@@ -22,7 +22,7 @@
 /**
  * @typedef {{name?: string, id: string, endpoint?: string, kind?: string, version?: string, role?: string,
  *   health?: string, lag_entries?: string, db_bytes?: string, quota_bytes?: string, fsync_p99_seconds?: number,
- *   alarms?: string[], rusd_version?: string}} Member
+ *   lag_seconds?: number, alarms?: string[], rusd_version?: string}} Member
  */
 /** @typedef {{level: string, check: string, message: string, remedy?: string}} Finding */
 /** @typedef {{backup_age_seconds?: number, members?: Member[], findings?: Finding[]}} Report */

@@ -159,7 +159,7 @@ pub fn health(cluster: &Observed<'_>, found: &mut Findings) {
         } else if let Err(error) = &probe.health {
             let remedy = "Restore the quorum if it is lost. Otherwise check the member's log and its peer connections.";
             found.add(level, format!("{name} is unhealthy: {error}."), remedy);
-        } else if member.listed.is_learner && lag > LEARNER_LAG_MAX {
+        } else if member.listed.is_limited_learner() && lag > LEARNER_LAG_MAX {
             let message = format!("The learner {name} is {lag} entries behind.");
             found.add(
                 Level::Warning,

@@ -90,6 +90,9 @@ pub fn agreement(cluster: &Observed<'_>, found: &mut Findings) {
                         "Set --user to a user with the root role."
                     }
                     _ if error.contains("compacted") => "Run again after the next write.",
+                    _ if member.listed.is_standby() => {
+                        "A learner serves no hash. Check its data with a drill."
+                    }
                     _ if member.listed.is_learner => "Run again after promoting the learner.",
                     _ if cluster.observer == Observer::Member => "Run `rusdctl doctor`.",
                     _ => "Run again with a longer --command-timeout.",

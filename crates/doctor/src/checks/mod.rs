@@ -20,6 +20,7 @@ mod revisions;
 mod settings;
 mod sickness;
 mod space;
+mod standby;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
@@ -99,13 +100,14 @@ const NO_QUORUM: &str = "\"No quorum\" in docs/cluster.md lists the causes and t
 
 type Check = fn(&Observed<'_>, &mut Findings);
 
-const CHECKS: [(&str, Check); 26] = [
+const CHECKS: [(&str, Check); 27] = [
     ("endpoints", availability::endpoints),
     ("certificates", resources::certificates),
     ("peer-trust", peer_trust::handshakes),
     ("health", availability::health),
     ("quorum", availability::quorum),
     ("membership", membership::automatic),
+    ("standby", standby::lag),
     ("alarms", data::alarms),
     ("memory", requests::memory),
     ("connections", requests::connections),
@@ -202,6 +204,7 @@ fn describe(cluster: &Observed<'_>, member: &Member, findings: &[Finding]) -> Me
             member.listed.is_learner,
             member.is_leader() || is_unseen_leader,
         ) {
+            (true, _) if member.listed.is_standby() => "standby",
             (true, _) => "learner",
             (_, true) => "leader",
             _ => "voter",
@@ -216,6 +219,7 @@ fn describe(cluster: &Observed<'_>, member: &Member, findings: &[Finding]) -> Me
                 .map_or("healthy", |it| it.health),
         },
         lag_entries: cluster.lag(member),
+        lag_seconds: standby::lag_seconds(cluster, member),
         db_bytes: member.status().map(|it| it.db_size).filter(|it| *it > 0),
         alarms: data::alarms_of(cluster, member),
         quota_bytes: member.quota(),

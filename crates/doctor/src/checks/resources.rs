@@ -1,6 +1,7 @@
 //! Quota headroom, latency and certificate expiry.
 
 use super::{Findings, Observed, names};
+use crate::observed::delays_writes;
 use crate::observed::{Cluster, MALFORMED_CERTIFICATE, Member, Observer, TLS_RELOAD_FAILING};
 use crate::report::Level;
 use crate::units::{bytes, millis};
@@ -125,7 +126,10 @@ fn has_slow_peer(cluster: &Observed<'_>, member: &Member) -> bool {
                 && !histogram.is_too_small_for(ROUND_TRIP_SECONDS_MAX),
         )
     };
-    cluster.members.iter().any(|it| is_slow(it) == Some(true))
+    cluster
+        .members
+        .iter()
+        .any(|it| delays_writes(member, it) && is_slow(it) == Some(true))
 }
 
 pub fn network(cluster: &Observed<'_>, found: &mut Findings) {
@@ -152,6 +156,7 @@ pub fn network(cluster: &Observed<'_>, found: &mut Findings) {
             );
         }
         match cluster.round_trip_p99(member) {
+            _ if !cluster.members.iter().any(|it| delays_writes(member, it)) => {}
             None if member.metrics().is_none() => unknown.push(member),
             None => unmeasured.push(member),
             Some(p99) if p99 > ROUND_TRIP_SECONDS_MAX && !has_slow_peer(cluster, member) => found.add(

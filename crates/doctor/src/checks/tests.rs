@@ -1,6 +1,7 @@
 mod links;
 mod revisions;
 mod routine;
+mod standby;
 mod trust;
 
 use crate::facts::{Details, DetailsById, PeerFault, QuotaUse};

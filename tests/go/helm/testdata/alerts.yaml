@@ -12,6 +12,7 @@ tests:
       - {series: 'etcd_server_has_leader{job="well",instance="a"}', values: 1+0x14 0 1+0x4}
       - {series: 'etcd_server_leader_changes_seen_total{job="well",instance="a"}', values: 1+0x5 2+1x4 6+0x9}
       - {series: 'rusd_member_sick{job="well",instance="a",cause="starved"}', values: 0+0x12 1 0+0x6}
+      - {series: 'rusd_standby_lag_seconds{job="well",instance="a",member_id="4"}', values: 1+0x12 61 1+0x6}
 
       - {series: 'rusd_member_waiting{job="lost",instance="a"}', values: 0+0x20}
       - {series: 'etcd_server_has_leader{job="lost",instance="a"}', values: 0+0x20}
@@ -29,6 +30,7 @@ tests:
       - {series: 'rusd_member_sick{job="ill",instance="a",cause="slow_disk"}', values: 1+0x12 0 1+0x6}
       - {series: 'rusd_member_sick{job="ill",instance="a",cause="starved"}', values: 0+0x20}
       - {series: 'etcd_server_leader_changes_seen_total{job="ill",instance="a"}', values: 0+1x20}
+      - {series: 'rusd_standby_lag_seconds{job="ill",instance="a",member_id="4"}', values: 0+60x20}
     promql_expr_test:
       - expr: count_over_time(ALERTS{job="well",alertstate="firing"}[20m])
         eval_time: 20m
@@ -44,6 +46,7 @@ tests:
           - {value: 1, labels: '{job="ill",alertname="rusdMemberWaiting",instance="b"}'}
           - {value: 1, labels: '{job="ill",alertname="rusdMemberSick",instance="a",cause="slow_disk"}'}
           - {value: 1, labels: '{job="ill",alertname="rusdFrequentElections"}'}
+          - {value: 1, labels: '{job="ill",alertname="rusdStandbyBehind"}'}
     alert_rule_test:
       - alertname: rusdMemberSick
         eval_time: 15m

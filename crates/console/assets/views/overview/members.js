@@ -31,6 +31,12 @@ function health({ health = "", alarms = [] }) {
 }
 
 /** @param {Member} member */
+function lag({ lag_entries: entries, lag_seconds: seconds }) {
+  if (seconds !== undefined) return `${seconds.toFixed(1)} s`;
+  return entries === undefined ? unknown() : integer(entries);
+}
+
+/** @param {Member} member */
 function database({ db_bytes: used, quota_bytes: quota }) {
   if (used === undefined) return unknown();
   if (!(Number(quota) > 0)) return size(used);
@@ -54,7 +60,7 @@ export const membersTable = (members) =>
       ["Health", health],
       ["Role", ({ role = "" }) => badge(capital(role), role === "leader" ? "info" : "neutral")],
       ["Version", versions],
-      ["Lag", ({ lag_entries: lag }) => (lag === undefined ? unknown() : integer(lag)), "number"],
+      ["Lag", lag, "number"],
       ["Sync p99", ({ fsync_p99_seconds: p99 }) => (p99 === undefined ? unknown() : latency(p99)), "number"],
       ["Database", database, "gap"],
     ],
