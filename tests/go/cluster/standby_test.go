@@ -32,4 +32,11 @@ func TestOneLearnerJoinsBesideAStandby(t *testing.T) {
 	first.Kill()
 	h.Check(t, first.Restart())
 	h.Check(t, c.Promote(joiner, first))
+
+	// etcd would refuse the second learner if it replayed the log, and so lack a voter.
+	h.Check(t, c.Remove(standby, first))
+	etcd := h.Need(c.Reserve(h.Options{Bin: h.EtcdBin()}))(t)
+	h.Check(t, c.AddLearner(etcd, first))
+	h.Check(t, c.Promote(etcd, first))
+	h.Check(t, h.Until(h.Patience, func() error { return h.AreTheVoters(first, joiner, etcd) }))
 }

@@ -167,9 +167,11 @@ impl Core {
     /// The host's duties around one ready.
     fn handle_ready(&mut self, effects: &mut Vec<Effect>) {
         self.address_messages();
-        self.gate.withhold_raises(self.snapshot_index(), |peer| {
-            (self.vetting.addressee(peer)).is_some_and(Incarnation::knows_raises)
-        });
+        self.gate.withhold_raises(
+            self.snapshot_index(),
+            |peer| (self.vetting.addressee(peer)).is_some_and(Incarnation::knows_raises),
+            |peer| self.vetting.addressee(peer).is_some(),
+        );
         let mut ready = self.gate.ready();
         self.newest_ready = ready.number;
         self.note_leadership();

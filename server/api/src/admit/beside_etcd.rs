@@ -29,15 +29,19 @@ impl Cluster<'_> {
     }
 
     /// Members of etcd go by their own `--max-learners` as they apply a change, which this one cannot know (PP-50). So
-    /// beside them it proposes only what etcd's default and its own limit both allow.
-    pub(crate) async fn may_add_learner(self) -> Result<(), EtcdError> {
-        if self.is_mixed() {
-            self.consensus().linearize().await?;
-            if self.learners_max() == 0 || self.members().iter().any(|member| member.is_learner) {
-                return Err(EtcdError::TooManyLearners);
-            }
+    /// beside them it proposes only what etcd's default and its own limit both allow. Returns the limit for the entry.
+    pub(crate) async fn may_add_learner(self) -> Result<u32, EtcdError> {
+        if !self.is_mixed() {
+            return Ok(rusd_proto::standby::learners_max(
+                &self.members(),
+                self.learners_max(),
+            ));
         }
-        Ok(())
+        self.consensus().linearize().await?;
+        match self.learners_max() == 0 || self.members().iter().any(|member| member.is_learner) {
+            true => Err(EtcdError::TooManyLearners),
+            false => Ok(1),
+        }
     }
 
     /// Peer URLs that Go certainly reads.

@@ -17,7 +17,7 @@ use rusd_proto::conf_change::{Change, ConfChange};
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::quorum::{self, Condition};
 use rusd_proto::request::RequestIds;
-use rusd_proto::{EtcdError, derived_ids, standby};
+use rusd_proto::{EtcdError, derived_ids};
 use rusd_settings::{EtcdUrl, Urls};
 use rusd_state::members::quorum::View;
 
@@ -61,11 +61,10 @@ impl Api {
             };
             cluster.may_be_at(&member.peer_ur_ls)?;
             cluster.check_quorum(|view| view.check_add(member.is_learner))?;
-            if member.is_learner {
-                cluster.may_add_learner().await?;
-            }
-            let learners_max = (member.is_learner)
-                .then(|| standby::learners_max(&cluster.members(), cluster.learners_max()));
+            let learners_max = match member.is_learner {
+                true => Some(cluster.may_add_learner().await?),
+                false => None,
+            };
             let change = Change::Add {
                 member: member.clone(),
                 learners_max,
