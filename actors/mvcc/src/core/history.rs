@@ -10,6 +10,7 @@
 //! | disk space or memory is short | the holds |
 //! | the kept history exceeds the quota | the holds, then the pins |
 //! | the disk is short, and has less room than the kept history takes | the same |
+//! | memory is short, and the kept history exceeds [`NEGLIGIBLE_BYTES`] | the same |
 //! | the caller of a physical compaction has waited for [`PHYSICAL_WAIT_MS_MAX`] | the same |
 //!
 //! Each blocked step of the removal ends one group of pins, so no further reader is ended once the condition is gone.
@@ -23,6 +24,9 @@ use rusd_state::StateMachine;
 /// How long a physical compaction waits for readers. Its caller then has its response within two minutes, unless the
 /// removal itself is slow.
 const PHYSICAL_WAIT_MS_MAX: u64 = 110_000;
+/// Less history than this cannot be why memory is short, so the end of a backup or a fetch would gain nothing. The
+/// smallest memory limit leaves more between slowing writes down and refusing them.
+const NEGLIGIBLE_BYTES: u64 = 4 << 20;
 /// The keys that a step counts for each record that it may remove. Counting changes nothing, so it is that much faster.
 const COUNTED_PER_REMOVED: usize = 16;
 
@@ -48,6 +52,8 @@ impl History {
             Some("that history exceeds --quota-backend-bytes")
         } else if self.disk.is_short() && is_above(self.disk.room_bytes) {
             Some("the disk nears its reserve")
+        } else if self.lacks_memory && kept_bytes > NEGLIGIBLE_BYTES {
+            Some("memory use nears --memory-limit")
         } else if (self.awaited_since_ms).is_some_and(|it| now_ms >= it + PHYSICAL_WAIT_MS_MAX) {
             Some("a physical compaction has waited too long")
         } else {
@@ -162,5 +168,18 @@ mod tests {
             (true, 0, 0),
         ];
         assert_eq!(cases.map(ends), [false, false, true, false]);
+    }
+
+    #[test]
+    fn readers_are_ended_for_memory_only_if_it_is_short_and_their_history_matters() {
+        let ends = |(lacks_memory, kept_bytes)| {
+            let history = History {
+                lacks_memory,
+                ..History::default()
+            };
+            history.cause(kept_bytes, None, 0).is_some()
+        };
+        let cases = [(false, 1 << 30), (true, 1 << 20), (true, 8 << 20)];
+        assert_eq!(cases.map(ends), [false, false, true]);
     }
 }
