@@ -17,6 +17,9 @@ pub(super) fn greet(listen: &Listen, data_dir: &Path, is_dev: bool) {
     };
     rusd_process::logging::tell_terminal(&text(listen, &endpoint, data_dir, is_dev));
     if is_dev {
+        if let Err(error) = super::throwaway::claim(data_dir) {
+            tracing::warn!(%error, "cannot mark the temporary directory; it stays if this server is killed");
+        }
         if let Err(error) = writeln!(io::stdout(), "{endpoint}") {
             tracing::warn!(%error, "cannot write the URL to standard output");
         }

@@ -12,6 +12,10 @@ use std::path::{Path, PathBuf};
 
 const PREFIX: &str = "rusd-dev-";
 const DATA: &str = "data";
+/// The member's lock file. Each start rewrites it, and a restore creates a new one.
+const MEMBER_LOCK: &str = "data/member/LOCK";
+/// More than a mark has.
+const MARK_BYTES_MAX: u64 = 8192;
 
 /// Dropping it deletes the data.
 #[derive(Debug)]
@@ -22,10 +26,24 @@ pub struct Throwaway {
 }
 
 /// The file that marks a locked directory as a throwaway. Its name fits no copy of the directory. It contains the
-/// directory's path, which fits no renamed directory.
+/// directory's path, which fits no renamed directory. Once the server has started, the [`stamp`] follows.
 fn mark(directory: &Path) -> io::Result<PathBuf> {
     let inode = directory.symlink_metadata()?.ino();
     Ok(directory.join(format!("throwaway-{inode}")))
+}
+
+/// Identifies the last start on the directory's data, through whichever path or mount. Empty without a lock file.
+fn stamp(directory: &Path) -> String {
+    let lock = directory.join(MEMBER_LOCK).symlink_metadata();
+    let text = |it: fs::Metadata| format!("\n{} {}.{}", it.ino(), it.mtime(), it.mtime_nsec());
+    lock.map(text).unwrap_or_default()
+}
+
+/// Notes in the mark that this server has made the data in `data_dir`. Call it once, after the start.
+pub(super) fn claim(data_dir: &Path) -> io::Result<()> {
+    let directory = data_dir.parent().ok_or(ErrorKind::NotFound)?;
+    let mut mark = File::options().append(true).open(mark(directory)?)?;
+    mark.write_all(stamp(directory).as_bytes())
 }
 
 fn has_prefix(path: &Path) -> bool {
@@ -64,7 +82,7 @@ impl Throwaway {
 
 impl Drop for Throwaway {
     fn drop(&mut self) {
-        if let Err(reason) = remove(&self.directory) {
+        if let Err(reason) = remove(&self.directory, true) {
             let path = self.directory.display();
             tracing::warn!(%path, %reason, "the temporary directory was not deleted");
         }
@@ -89,12 +107,20 @@ fn remove_if_abandoned(directory: &Path) -> Result<(), Box<dyn Error>> {
     fs::metadata(mark(directory)?)?;
     let lock = File::open(directory)?;
     lock.try_lock()?;
-    remove(directory)
+    // Another server or a tool may hold the data through a mount. Opening a pipe would block.
+    let member = Some(directory.join(MEMBER_LOCK)).filter(|it| it.is_file());
+    let member = member
+        .map(|it| File::options().write(true).open(it))
+        .transpose()?;
+    member.iter().try_for_each(File::try_lock)?;
+    remove(directory, false)
 }
 
 /// Deletes a directory whose lock this process holds. The error says why it stays.
-fn remove(directory: &Path) -> Result<(), Box<dyn Error>> {
-    let mark = mark(directory).ok().filter(|it| is_marked(it, directory));
+fn remove(directory: &Path, is_own: bool) -> Result<(), Box<dyn Error>> {
+    let mark = mark(directory)
+        .ok()
+        .filter(|it| is_marked(it, directory, is_own));
     let mark = mark.ok_or("it was renamed, or another server has opened it")?;
     if has_mount(directory)? {
         return Err("it is or contains a mount point".into());
@@ -115,11 +141,14 @@ fn remove(directory: &Path) -> Result<(), Box<dyn Error>> {
     Ok(fs::remove_dir_all(directory)?)
 }
 
-fn is_marked(mark: &Path, directory: &Path) -> bool {
-    let (expected, mut found) = (directory.as_os_str().as_bytes(), Vec::new());
-    let read = |file: File| file.take(expected.len() as u64 + 1).read_to_end(&mut found);
+fn is_marked(mark: &Path, directory: &Path, is_own: bool) -> bool {
+    let mut found = Vec::new();
+    let read = |file: File| file.take(MARK_BYTES_MAX).read_to_end(&mut found);
     // Opening a pipe would block.
-    mark.is_file() && File::open(mark).and_then(read).is_ok() && found == expected
+    let is_read = mark.is_file() && File::open(mark).and_then(read).is_ok();
+    let rest = found.strip_prefix(directory.as_os_str().as_bytes());
+    // Only the server whose start has failed knows that data without a stamp is its own.
+    is_read && rest.is_some_and(|it| it == stamp(directory).as_bytes() || is_own && it.is_empty())
 }
 
 /// Whether Linux lists a mount at or below a directory. A bind mount may have the device of its parent.
@@ -155,7 +184,30 @@ mod tests {
         fs::create_dir_all(directory.join(ENGINE)).unwrap();
         fs::write(directory.join(ENGINE).join("data.store"), "").unwrap();
         fs::write(mark(&directory).unwrap(), directory.as_os_str().as_bytes()).unwrap();
+        fs::write(directory.join(MEMBER_LOCK), "1").unwrap();
+        claim(&directory.join(DATA)).unwrap();
         directory
+    }
+
+    #[test]
+    fn data_that_another_process_holds_or_has_started_or_restored_stays() {
+        let parent = tempfile::tempdir().unwrap();
+        let directory = abandoned(parent.path());
+        let path = directory.join(MEMBER_LOCK);
+        let lock = File::open(&path).unwrap();
+        let started = lock.metadata().unwrap().modified().unwrap();
+        lock.lock().unwrap();
+        remove_if_abandoned(&directory).unwrap_err();
+        lock.unlock().unwrap();
+        lock.set_modified(started + std::time::Duration::from_secs(1))
+            .unwrap();
+        remove(&directory, false).unwrap_err();
+        lock.set_modified(started).unwrap();
+        assert!(is_marked(&mark(&directory).unwrap(), &directory, false));
+        fs::remove_file(&path).unwrap();
+        File::create(&path).unwrap().set_modified(started).unwrap();
+        remove(&directory, false).unwrap_err();
+        assert!(directory.join(ENGINE).exists());
     }
 
     #[test]
@@ -165,16 +217,16 @@ mod tests {
         for place in Path::new(ENGINE).ancestors() {
             let file = directory.join(place).join("saved.db");
             fs::write(&file, "").unwrap();
-            let reason = remove(&directory).unwrap_err().to_string();
+            let reason = remove(&directory, false).unwrap_err().to_string();
             assert!(reason.ends_with("saved.db"), "{reason}");
             fs::remove_file(file).unwrap();
         }
         let link = directory.join("data/member/wal");
         std::os::unix::fs::symlink(parent.path(), &link).unwrap();
-        remove(&directory).unwrap_err();
+        remove(&directory, false).unwrap_err();
         fs::remove_file(link).unwrap();
         assert!(directory.join(ENGINE).join("data.store").exists());
-        remove(&directory).unwrap();
+        remove(&directory, false).unwrap();
         assert!(!directory.exists());
     }
 
