@@ -3,7 +3,7 @@
 //! ```text
 //!   --config-file (etcd's YAML) given?
 //!        yes: the file over the defaults; etcd's flags and variables are ignored (F-04),
-//!             and rusd's own must agree with the file
+//!             and rusd's own must agree with the file, also those in the file of RUSD_CONFIG
 //!        no:  flags, variables           one setting may be in only one of the two (F-03)
 //!               over rusd.toml           (--config, RUSD_CONFIG)
 //!                 over the defaults
@@ -14,7 +14,7 @@
 
 use super::cli::GivenFlag;
 use super::error::ConfigError;
-use super::flags::{CONFIG_FILE_FLAG, CONFIG_FLAG};
+use super::flags::{self, CONFIG_FILE_FLAG, CONFIG_FLAG};
 use super::given::{Given, Target};
 use super::settings::{Place, Settings, Warning};
 use super::value::Value;
@@ -53,6 +53,9 @@ pub(super) fn settle(
             let text = read_text(&path, read)?;
             etcd_file::apply(&mut settings, &path, &text)?;
             refuse_overridden(given, env, &settings, &path)?;
+            if let Some(toml) = env.get("RUSD_CONFIG").filter(|it| !it.is_empty()) {
+                refuse_overridden_keys(toml.as_ref(), read, &mut settings, &path)?;
+            }
             return Ok(settings);
         }
     }
@@ -129,16 +132,38 @@ fn refuse_overridden(
             && flag.is_own()
             && settings.value(flag.name) != Some(&given.value()?)
         {
-            return Err(ConfigError::Rule(format!(
-                "{} would be ignored, because --config-file overrides all flags and environment variables: move it \
-                 into {} as the key {}",
-                given.place.show(flag.name),
-                path.display(),
-                flag.name
-            )));
+            return Err(overridden(&given.place.show(flag.name), flag.name, path));
         }
     }
     Ok(())
+}
+
+/// Refuses a setting of rusd's own in the file of `RUSD_CONFIG` that etcd's configuration file would override.
+fn refuse_overridden_keys(
+    toml: &Path,
+    read: ReadFile<'_>,
+    settings: &mut Settings,
+    path: &Path,
+) -> Result<(), ConfigError> {
+    let mut lost = Settings::defaults()?;
+    rusd_toml::apply(&mut lost, toml, &read_text(toml, read)?)?;
+    let mut own = flags::all().filter(|it| it.is_own()).map(|it| it.name);
+    if let Some(name) = own.find(|it| lost.is_given(it) && lost.value(it) != settings.value(it)) {
+        return Err(overridden(&lost.place(name), name, path));
+    }
+    settings.warnings.push(Warning::new(format!(
+        "{} (RUSD_CONFIG) ignored: --config-file overrides all other flags and environment variables",
+        toml.display()
+    )));
+    Ok(())
+}
+
+fn overridden(place: &str, name: &str, path: &Path) -> ConfigError {
+    ConfigError::Rule(format!(
+        "{place} would be ignored, because --config-file overrides all flags and environment variables: move it into \
+         {} as the key {name}",
+        path.display()
+    ))
 }
 
 /// An empty variable counts as unset, except beside its flag: there etcd refuses it like any other.
