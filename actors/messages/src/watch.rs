@@ -26,6 +26,10 @@ pub use response::{Content, Events, Response, WatchRefusal};
 /// The metadata with which a proxy marks a stream whose events it passes to other users. A member ends such a stream
 /// whenever anybody loses read access.
 pub const SHARED_METADATA: &str = "rusd-shared-watch";
+/// The value of that metadata with which a proxy asks for a notice of each sign-out, instead of the end of the stream.
+pub const TAKES_SIGN_OUTS: &str = "sign-outs";
+/// The watch ID of such a notice. Its `cancel_reason` has the numbers of the signed-out tokens, separated by commas.
+pub const SIGN_OUTS_WATCH_ID: i64 = -2;
 
 use bytes::Bytes;
 use rusd_proto::etcdserverpb as pb;

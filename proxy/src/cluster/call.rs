@@ -11,7 +11,7 @@ use h2::{RecvStream, SendStream};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, TE};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue};
-use rusd_messages::watch::SHARED_METADATA;
+use rusd_messages::watch::{SHARED_METADATA, TAKES_SIGN_OUTS};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,6 +25,8 @@ pub struct Caller {
     pub requires_leader: bool,
     /// Whether it passes events to other users. Its watch streams end whenever anybody loses read access.
     pub shares_events: bool,
+    /// Only the streams of this proxy's own feeds take notices of sign-outs.
+    takes_sign_outs: bool,
 }
 
 impl Caller {
@@ -35,7 +37,15 @@ impl Caller {
             token: token.and_then(|it| HeaderValue::from_bytes(it.as_bytes()).ok()),
             requires_leader: headers.get("hasleader").is_some_and(|it| it == "true"),
             shares_events: headers.contains_key(SHARED_METADATA),
+            takes_sign_outs: false,
         }
+    }
+
+    /// Whether it has a simple token with one of these numbers, which are separated by commas.
+    pub(crate) fn has_token_among(&self, numbers: &str) -> bool {
+        let token = self.token.as_ref().map(HeaderValue::as_bytes);
+        let own = token.and_then(|it| it.rsplit(|byte| *byte == b'.').next());
+        numbers.split(',').any(|it| Some(it.as_bytes()) == own)
     }
 
     /// The same credentials, for calls that a member without a leader is to refuse.
@@ -50,6 +60,7 @@ impl Caller {
     pub(crate) fn for_feeds(&self) -> Self {
         Self {
             shares_events: true,
+            takes_sign_outs: true,
             ..self.with_leader()
         }
     }
@@ -65,7 +76,11 @@ impl Caller {
             headers.insert("hasleader", HeaderValue::from_static("true"));
         }
         if self.shares_events {
-            headers.insert(SHARED_METADATA, HeaderValue::from_static("true"));
+            let value = match self.takes_sign_outs {
+                true => TAKES_SIGN_OUTS,
+                false => "true",
+            };
+            headers.insert(SHARED_METADATA, HeaderValue::from_static(value));
         }
         Request {
             path: PathAndQuery::from_static(path),

@@ -13,6 +13,7 @@ use rusd_proto::EtcdError;
 use rusd_watch::limits;
 use std::collections::HashSet;
 use std::convert::Infallible;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 use tonic::Status;
@@ -181,7 +182,7 @@ impl Feed {
                     }
                     // Some streams may want a later revision.
                     Received::RequestedProgress => self.progress.notify_one(),
-                    Received::Events { .. } | Received::PeriodicProgress => {}
+                    Received::Events { .. } | Received::PeriodicProgress | Received::SignOuts(_) => {}
                 },
                 () = self.progress.notified() => {
                     if let Some(lowest) = self.subscribers.lock().progress_wanted.values().min() {
@@ -228,6 +229,13 @@ impl Feed {
                 Received::Compaction(revision) => {
                     it.hub.lagged(revision - 1);
                     it.hub.compacted(revision);
+                }
+                Received::SignOuts(ref numbers) => {
+                    // A new subscriber's check may have passed before the sign-out, so it is repeated.
+                    it.upstream = self.watches.created.fetch_add(1, Ordering::SeqCst) + 1;
+                    it.evict(&credentials_lapsed(), |_, _, caller| {
+                        caller.shares_events || caller.has_token_among(numbers)
+                    });
                 }
             }
         });

@@ -10,9 +10,9 @@
 //!
 //! The watches of all feeds with the same credentials share one stream to a member (`stream`).
 //!
-//! A member ends a shared stream whenever anybody loses read access or signs out, before it sends a later write. So a
-//! watcher gets the events of a watch on the cluster only after a check that began after that watch was created
-//! (`access`).
+//! A member ends a shared stream whenever anybody loses read access, before it sends a later write. It names each
+//! signed-out token in the same order, and the stream continues. So a watcher gets the events of a watch on the cluster
+//! only after a check that began after that watch was created (`access`).
 
 mod access;
 mod feed;
@@ -106,7 +106,7 @@ pub struct Watches {
     feeds: Mutex<HashMap<Topic, Weak<Running>>>,
     subscriptions: AtomicUsize,
     next_subscription: AtomicU64,
-    /// Counts the watches that members have created. It orders them with the permission checks.
+    /// Counts the watches that members have created, and notices of sign-outs. It orders them with the permission checks.
     created: AtomicU64,
     /// The bytes that watches and subscriptions may take, without their events.
     memory: Arc<Semaphore>,

@@ -5,7 +5,7 @@ use crate::cluster::{Caller, too_large};
 use crate::{methods, wire};
 use futures_util::future::{Fuse, FutureExt};
 use parking_lot::Mutex;
-use rusd_messages::watch::StreamId;
+use rusd_messages::watch::{SIGN_OUTS_WATCH_ID, StreamId};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::watch_request::RequestUnion;
 use rusd_proto::etcdserverpb::{self as pb, WatchResponse};
@@ -73,6 +73,8 @@ struct Slot {
     /// How many responses were put into it.
     delivered: u64,
     start: Start,
+    /// Whether the member has confirmed it. One that only waits for progress never is.
+    is_confirmed: bool,
     /// The next response wakes them.
     idle: HashMap<StreamId, Woken>,
 }
@@ -187,6 +189,12 @@ impl State {
             id = self.creating.pop_front().unwrap_or(ALL);
             if let Some(slot) = self.slots.get_mut(&id) {
                 slot.start.created = Some((header.revision, self.answered));
+                slot.is_confirmed = true;
+            }
+        } else if id == SIGN_OUTS_WATCH_ID {
+            let confirmed = self.slots.iter().filter(|(_, it)| it.is_confirmed);
+            for id in Vec::from_iter(confirmed.map(|(id, _)| *id)) {
+                self.deliver(id, (Ok(Box::new(response.clone())), None));
             }
         } else if id == ALL {
             (self.answered, self.progress, self.is_asking) = (self.answered + 1, header, false);
@@ -381,6 +389,7 @@ impl Watch {
                 queue,
                 delivered: 0,
                 start: begin(&mut state, id),
+                is_confirmed: false,
                 idle: HashMap::new(),
             };
             state.slots.insert(id, slot);

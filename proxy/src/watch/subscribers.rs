@@ -30,7 +30,8 @@ pub struct Subscribers {
     budget: &'static MemoryBudget,
     /// The cluster, member and term of the watch on the cluster. None while the hub has no revisions.
     pub header: Option<ResponseHeader>,
-    /// The number of the watch on the cluster. A new subscriber needs a check that began after it was created.
+    /// The number of the watch on the cluster, or of its last notice of sign-outs. A new subscriber needs a check that
+    /// began after that.
     pub upstream: u64,
     /// The responses of that watch that the hub has.
     pub(super) cursor: Cursor,

@@ -8,7 +8,7 @@ use crate::wire;
 use bytes::Bytes;
 use prost::Message;
 use rusd_messages::watch::pieces::revision_of;
-use rusd_messages::watch::{Event, RevisionEvents};
+use rusd_messages::watch::{Event, RevisionEvents, SIGN_OUTS_WATCH_ID};
 use rusd_proto::etcdserverpb::ResponseHeader;
 use rusd_proto::mvccpb;
 use std::collections::VecDeque;
@@ -19,7 +19,7 @@ use tonic::Status;
 pub(crate) const HUB_KEY: Bytes = Bytes::from_static(b"*");
 
 /// What a response was.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(PartialEq, Eq)]
 pub enum Received {
     Events {
         bytes: usize,
@@ -28,6 +28,8 @@ pub enum Received {
     RequestedProgress,
     /// It has ended the watch.
     Compaction(i64),
+    /// The numbers of tokens that must get no later event, separated by commas.
+    SignOuts(String),
 }
 
 pub struct Upstream {
@@ -73,6 +75,9 @@ impl Upstream {
     /// Reads one response. The future may be dropped without losing it.
     pub async fn receive(&mut self) -> Result<Received, Status> {
         let response = self.watch.next().await?;
+        if response.watch_id == SIGN_OUTS_WATCH_ID {
+            return Ok(Received::SignOuts(response.cancel_reason));
+        }
         if response.compact_revision > 0 {
             return Ok(Received::Compaction(response.compact_revision));
         }

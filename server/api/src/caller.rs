@@ -24,6 +24,8 @@ pub struct Caller {
     pub accepts_stale_snapshot: bool,
     /// Whether it passes the events of its watches to other users, as a proxy does.
     pub shares_events: bool,
+    /// Whether it ends the watches of signed-out tokens itself, when its stream names them.
+    pub takes_sign_outs: bool,
     /// The API version it says it speaks (G-05).
     pub api_version: ApiVersion,
     /// The span of the client that it belongs to, if tracing is on (O-19).
@@ -95,6 +97,7 @@ impl Caller {
             requires_leader: false,
             accepts_stale_snapshot: false,
             shares_events: false,
+            takes_sign_outs: false,
             api_version: ApiVersion::Unknown,
             trace: None,
         }

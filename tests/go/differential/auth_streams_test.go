@@ -354,6 +354,25 @@ func TestASignOutEndsAWatchThroughTheProxy_A04(t *testing.T) {
 	}
 }
 
+func TestASignOutSparesAWatchThroughTheProxyWhoseTokenHasExpired_A04(t *testing.T) {
+	nobody := rusdWithAuth(t, "--auth-token-ttl=3")
+	proxy := harness.Need(harness.StartProxy(harness.SubjectBin(), "grpc-proxy", "--endpoints="+nobody.side.Server.Addr))(t)
+	t.Cleanup(proxy.Close)
+	conn := harness.Need(harness.Dial(proxy.Addr))(t)
+	defer conn.Close()
+	first, second := nobody.logIn("ann").watch(conn), nobody.logIn("ann").watch(conn)
+	time.Sleep(4 * time.Second)
+	root, third := nobody.logIn("root"), nobody.logIn("ann")
+	lost := third.watch(conn)
+	third.loses(root, signOut)
+	nobody.logIn("root").must("put a later")
+	getsNext(t, first, "later")
+	getsNext(t, second, "later")
+	if got, err := lost.Recv(); status.Code(err) != codes.Unavailable {
+		t.Errorf("the signed-out watcher gets %v, %v", got, err)
+	}
+}
+
 func TestASignedTokenEndsWithItsPasswordOrItsUser_A05(t *testing.T) {
 	nobody := rusdWithAuth(t, signedTokens(t, ""))
 	root := nobody.logIn("root")

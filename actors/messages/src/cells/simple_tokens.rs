@@ -6,21 +6,26 @@
 //! found by the number, so that nothing but a comparison in constant time looks at the secret.
 
 use crate::Index;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockWriteGuard};
 use subtle::ConstantTimeEq;
 
 /// With so many, the quarter that has been idle for longest goes. Those whose session a stream holds go last.
 const TOKENS_MAX: usize = 65_536;
+/// The sign-outs whose token numbers are remembered for the streams of proxies.
+const RECENT_MAX: usize = 1024;
 
 /// See the module.
 #[derive(Default)]
 pub struct SimpleTokens {
     tokens: RwLock<BTreeMap<u64, Token>>,
+    /// It changes only under the lock of `recent`.
     sign_outs: AtomicU64,
+    /// The token numbers of the last sign-outs, oldest first.
+    recent: Mutex<VecDeque<u64>>,
 }
 
 struct Token {
@@ -95,6 +100,11 @@ impl SimpleTokens {
             token.sign_out();
         }
         // Also for a token that has expired here. Another member may have accepted it for a proxy's watcher.
+        let mut recent = self.recent();
+        if recent.len() == RECENT_MAX {
+            recent.pop_front();
+        }
+        recent.push_back(number);
         self.sign_outs.fetch_add(1, Release);
     }
 
@@ -103,10 +113,20 @@ impl SimpleTokens {
         self.sign_outs.load(Acquire)
     }
 
+    /// The token numbers of the sign-outs since [`sign_outs`](Self::sign_outs) was `count`. None if any is unknown.
+    pub fn signed_out_since(&self, count: u64) -> Option<Vec<u64>> {
+        let recent = self.recent();
+        let missed = usize::try_from(self.sign_outs().checked_sub(count)?).ok()?;
+        let first = recent.len().checked_sub(missed)?;
+        Some(recent.range(first..).copied().collect())
+    }
+
     /// Ends all tokens and their sessions. A snapshot does not say which sign-outs it has skipped.
     pub fn sign_out_all(&self) {
         let tokens = std::mem::take(&mut *self.write());
         tokens.into_values().for_each(Token::sign_out);
+        let mut recent = self.recent();
+        recent.clear();
         self.sign_outs.fetch_add(1, Release);
     }
 
@@ -149,6 +169,10 @@ impl SimpleTokens {
             number,
             is_signed_out: token.is_signed_out.clone(),
         })
+    }
+
+    fn recent(&self) -> MutexGuard<'_, VecDeque<u64>> {
+        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, BTreeMap<u64, Token>> {
@@ -211,6 +235,21 @@ mod tests {
         assert_eq!(tokens.sign_outs(), 1);
         tokens.sign_out_all();
         assert_eq!(tokens.sign_outs(), 2);
+    }
+
+    #[test]
+    fn a_04_sign_outs_are_listed_completely_or_not_at_all() {
+        let tokens = SimpleTokens::default();
+        (0..=RECENT_MAX as u64).for_each(|number| tokens.sign_out(number));
+        let count = tokens.sign_outs();
+        assert_eq!(tokens.signed_out_since(count), Some(vec![]));
+        let last = vec![count - 2, count - 1];
+        assert_eq!(tokens.signed_out_since(count - 2), Some(last));
+        assert!(tokens.signed_out_since(1).is_some() && tokens.signed_out_since(0).is_none());
+        tokens.sign_out_all();
+        tokens.sign_out(7);
+        assert_eq!(tokens.signed_out_since(count), None);
+        assert_eq!(tokens.signed_out_since(count + 1), Some(vec![7]));
     }
 
     #[test]

@@ -76,7 +76,7 @@ handles! {
     }
 }
 
-impl Authorizer<'_> {
+impl<'a> Authorizer<'a> {
     /// The user that a caller's credentials name; None if they name none, or auth is off.
     pub(crate) fn user_of(self, caller: &Caller) -> Option<Arc<str>> {
         self.authorize_here(caller, |may| may.authenticated())
@@ -85,14 +85,17 @@ impl Authorizer<'_> {
     }
 
     /// Grows whenever a receiver of this caller's events may have lost access: see [`Auth::withdrawals`].
-    /// A proxy passes events to the holders of other tokens, so every sign-out counts for it.
+    /// A proxy passes events to the holders of other tokens, so every sign-out counts for one that takes no notices.
     pub(crate) fn withdrawals(self, caller: &Caller) -> u64 {
+        let counts_sign_outs = caller.shares_events && !caller.takes_sign_outs;
+        let tokens = self.simple_tokens().filter(|_| counts_sign_outs);
+        self.guard().views.load().withdrawals() + tokens.map_or(0, SimpleTokens::sign_outs)
+    }
+
+    /// None if this member has another kind of token, which no sign-out ends.
+    pub(crate) fn simple_tokens(self) -> Option<&'a SimpleTokens> {
         let guard = self.guard();
-        let sign_outs = match guard.credentials.tokens {
-            Tokens::Simple { .. } if caller.shares_events => guard.issued.sign_outs(),
-            _ => 0,
-        };
-        guard.views.load().withdrawals() + sign_outs
+        matches!(guard.credentials.tokens, Tokens::Simple { .. }).then_some(&*guard.issued)
     }
 
     /// Checks what a call needs whatever its request says.

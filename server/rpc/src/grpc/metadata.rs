@@ -5,7 +5,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue};
 use rusd_api::observe::traces::{self, Parent};
 use rusd_api::{ApiVersion, Caller, Peer, snapshot};
-use rusd_messages::watch::SHARED_METADATA;
+use rusd_messages::watch::{SHARED_METADATA, TAKES_SIGN_OUTS};
 use rusd_net::listen::memory::SMALL_BYTES;
 use rusd_proto::EtcdError;
 use std::sync::Arc;
@@ -97,6 +97,7 @@ impl Metadata {
                 .snapshot
                 .is_some_and(|it| it == snapshot::SERIALIZABLE),
             shares_events: known.shared_watch.is_some(),
+            takes_sign_outs: known.shared_watch.is_some_and(|it| it == TAKES_SIGN_OUTS),
             api_version: small(known.api_version).map_or(ApiVersion::Unknown, |value| {
                 ApiVersion::of(value.as_bytes())
             }),

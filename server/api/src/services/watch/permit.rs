@@ -5,12 +5,14 @@
 
 use crate::auth::{Authorizer, access_changed};
 use crate::{Caller, Context};
+use rusd_messages::cells::simple_tokens::SimpleTokens;
 use rusd_messages::watch::{Content, Response};
 use rusd_proto::EtcdError;
 use rusd_proto::etcdserverpb::WatchCreateRequest;
 use rusd_state::auth::{Access, Rights};
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -79,6 +81,9 @@ struct State {
     caller: Caller,
     /// [`Authorizer::withdrawals`] at the last check.
     withdrawals: u64,
+    /// [`SimpleTokens::sign_outs`] as far as a proxy knows them, and the response side that tells it of the next one.
+    sign_outs: u64,
+    teller: Option<Waker>,
     /// The create requests that the hub has yet to answer, in order. The stream's credits bound them.
     creating: VecDeque<Arc<Range>>,
     watches: HashMap<i64, Arc<Range>>,
@@ -86,8 +91,11 @@ struct State {
 
 impl Permit {
     pub(super) fn new(context: Arc<Context>, ranges: Arc<Ranges>, caller: Caller) -> Self {
+        let auth = Authorizer::of(&context);
         let state = Mutex::new(State {
-            withdrawals: Authorizer::of(&context).withdrawals(&caller),
+            withdrawals: auth.withdrawals(&caller),
+            sign_outs: auth.simple_tokens().map_or(0, SimpleTokens::sign_outs),
+            teller: None,
             caller,
             creating: VecDeque::new(),
             watches: HashMap::new(),
@@ -142,9 +150,33 @@ impl Permit {
         verdict.map_err(|_| access_changed())
     }
 
+    /// The numbers of the tokens whose sign-out a proxy must learn before its next response. The next one wakes
+    /// `teller`. Fails if the stream must end, because this member does not know them all.
+    pub(super) fn untold_sign_outs(&self, teller: &Waker) -> Result<Vec<u64>, EtcdError> {
+        let Some(tokens) = Authorizer::of(&self.context).simple_tokens() else {
+            return Ok(Vec::new());
+        };
+        let mut state = lock(&self.state);
+        state.teller = Some(teller.clone());
+        let count = tokens.sign_outs();
+        // The proxy checks the watchers of a later watch after it is created.
+        if count == state.sign_outs || state.watches.is_empty() {
+            state.sign_outs = count;
+            return Ok(Vec::new());
+        }
+        let numbers = tokens.signed_out_since(state.sign_outs);
+        let numbers = numbers.ok_or_else(access_changed)?;
+        state.sign_outs += numbers.len() as u64;
+        Ok(numbers)
+    }
+
     /// Resolves when the stream must end. It serves idle streams, which [`admit`](Self::admit) does not see.
     pub(super) async fn until_withdrawn(&self) -> EtcdError {
-        let check = || self.check(&mut lock(&self.state));
+        let check = || {
+            let mut state = lock(&self.state);
+            state.teller.take().into_iter().for_each(Waker::wake);
+            self.check(&mut state)
+        };
         Authorizer::of(&self.context).until_denied(check).await
     }
 

@@ -9,7 +9,7 @@ use crate::observe::usage::StreamWatches;
 use crate::{Answers, Caller, Context, Part, PartMemory, TextBytes};
 use futures_core::Stream;
 use rusd_messages::watch::{
-    CloseStream, Content, Events, Response, SinkReader, SinkReady, StreamId,
+    CloseStream, Content, Events, Response, SIGN_OUTS_WATCH_ID, SinkReader, SinkReady, StreamId,
 };
 use rusd_net::listen::memory::Share;
 use rusd_proto::EtcdError;
@@ -32,6 +32,8 @@ type Next = Result<Part<WatchResponse>, EtcdError>;
 pub struct Responses {
     stream: StreamId,
     reader: SinkReader,
+    /// The response that waits behind a notice of sign-outs.
+    held: Option<Box<Response>>,
     /// What is left of a response that goes out in pieces.
     pieces: Option<pieces::Pieces>,
     /// The events that are being sent. They stay charged to the hub's budget meanwhile.
@@ -66,6 +68,7 @@ impl Responses {
         Self {
             stream,
             reader,
+            held: None,
             pieces: None,
             sending: None,
             reading: None,
@@ -111,11 +114,35 @@ impl Responses {
             if let Some(next) = ready!(self.poll_reading(context)) {
                 return Poll::Ready(next);
             }
-            let response = ready!(self.poll_hub(context))?;
-            if let Some(message) = self.take(response) {
+            let next = match self.held.take() {
+                Some(response) => Poll::Ready(*response),
+                None => self.poll_hub(context)?,
+            };
+            // The response has left the hub first, so every sign-out from before its writes is found.
+            if self.caller.takes_sign_outs
+                && let Some(notice) = self.notice_of_sign_outs(context)?
+            {
+                if let Poll::Ready(response) = next {
+                    self.held = Some(Box::new(response));
+                }
+                return Poll::Ready(Ok(Part::own(notice)));
+            }
+            if let Some(message) = self.take(ready!(next)) {
                 return Poll::Ready(Ok(Part::whole(message, PartMemory::Shared)));
             }
         }
+    }
+
+    fn notice_of_sign_outs(
+        &self,
+        context: &TaskContext<'_>,
+    ) -> Result<Option<WatchResponse>, EtcdError> {
+        let numbers = self.permit.untold_sign_outs(context.waker())?;
+        Ok((!numbers.is_empty()).then(|| WatchResponse {
+            watch_id: SIGN_OUTS_WATCH_ID,
+            cancel_reason: Vec::from_iter(numbers.iter().map(u64::to_string)).join(","),
+            ..Default::default()
+        }))
     }
 
     /// The next part from history. None if nothing is being read.
