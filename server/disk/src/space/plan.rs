@@ -3,6 +3,7 @@
 //! | cluster | a member without room | writes that add data |
 //! |---|---|---|
 //! | one member, or one with etcd | raises NOSPACE | are refused by the alarm |
+//! | one member whose own write waits for space | waits | are refused until then, without an alarm |
 //! | a quorum has room | pauses its log | continue on the others |
 //! | only a quorum with full members exists | appends into its reserve | are refused by every member |
 
@@ -142,6 +143,8 @@ impl Space {
         let refusal = match (needs_reserves, pauses_appends) {
             (true, _) => Some(Refusal::NoQuorum),
             (_, true) => Some(Refusal::Paused),
+            // The entry of an alarm would wait too, and be applied only once there is space again.
+            _ if lacks_room && spending.is_blocked => Some(Refusal::NoQuorum),
             _ => lacks_room.then_some(Refusal::Alarm),
         };
 

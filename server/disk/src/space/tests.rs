@@ -282,6 +282,29 @@ fn a_member_of_a_cluster_writes_with_50_mb_free_and_resumes_after_a_compaction()
 }
 
 #[test]
+fn a_sole_member_that_waits_for_space_asks_for_no_alarm() {
+    use rusd_messages::space::Refusal;
+    let (mut space, mut grown) = (Space::new(10 * MB), 100);
+    let mut plan = |free, is_blocked| {
+        let peers = Peers {
+            is_voter: true,
+            ..Peers::default()
+        };
+        let spending = Spending {
+            is_blocked,
+            ..Spending::default()
+        };
+        grown += 1;
+        let [_, plan] =
+            [grown - 1, grown].map(|it| space.plan(0, &usage(free, it, 0, 0), spending, peers));
+        (plan.refusal, plan.raises_alarm)
+    };
+    assert_eq!(plan(0, true), (Some(Refusal::NoQuorum), false));
+    assert_eq!(plan(600, false), (None, false));
+    assert_eq!(plan(0, false), (Some(Refusal::Alarm), true));
+}
+
+#[test]
 fn a_write_that_finds_no_space_waits_unless_others_can_continue_only_after_an_exit() {
     let waits = |(voters, all_report, is_starting)| {
         let peers = Peers {
