@@ -7,6 +7,8 @@ use tonic::{Code, ConnectError, Status};
 const IN_DOUBT: &str = ". The write may have been applied";
 /// Parts of the errors with which a member gives up on a write that it may have proposed.
 const ABANDONED: [&str; 3] = ["timed out", "leader changed", "stopped"];
+/// A member that cannot write, and a proxy that has not sent the call, say this only if nothing was proposed.
+const NOT_PROPOSED: &str = "there is no connection available";
 /// What a member and this client say of a response that is too large. It is the response of an applied write.
 const RESPONSE_TOO_LARGE: [&str; 2] = [
     "grpc: trying to send message larger than max",
@@ -22,6 +24,7 @@ pub fn may_be_applied(status: &Status) -> bool {
     }
     let text = status.message();
     match status.code() {
+        Code::Unavailable if text == NOT_PROPOSED => false,
         Code::Unavailable | Code::Unknown => {
             !text.starts_with("etcdserver: ") || ABANDONED.iter().any(|it| text.contains(it))
         }
@@ -67,6 +70,7 @@ mod tests {
             (Code::PermissionDenied, "etcdserver: permission denied", false),
             (Code::Unknown, "etcdserver: too many requests", false),
             (Code::Unavailable, "etcdserver: no leader", false),
+            (Code::Unavailable, "there is no connection available", false),
             (Code::Unavailable, "etcdserver: request timed out", true),
             (Code::Unavailable, "etcdserver: server stopped", true),
             (Code::Unavailable, "upstream connect error", true),

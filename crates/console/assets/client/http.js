@@ -43,9 +43,14 @@ export const isUnanswered = (error) => hasCode(error, Code.unavailable) || hasCo
 
 /**
  * Whether a write may have been applied despite this error. rusdctl says so if it knows that the write was not.
+ * A member that cannot write has a text of its own, which guarantees the same.
  * @param {unknown} error
  */
-export const mayBeApplied = (error) => error instanceof ApiError && error.reason !== "not-applied" && isUnanswered(error);
+export const mayBeApplied = (error) =>
+  error instanceof ApiError &&
+  error.reason !== "not-applied" &&
+  error.message !== "there is no connection available" &&
+  isUnanswered(error);
 
 export const credentials = {
   token: "",
