@@ -1,6 +1,6 @@
 //! The values of the global flags, and etcdctl's `ETCDCTL_*` variables.
 
-use super::login::missing_password;
+use super::login::{is_standard_input, missing_password};
 use super::{FORMATS, boolean, duration, global_flags};
 use crate::client::Url;
 use crate::{Result, text};
@@ -131,7 +131,8 @@ impl Settings {
 
     /// As [`of`](Self::of). If `input_is_data`, the command reads standard input itself, so no password is read there.
     pub fn beside_input(args: &ArgMatches, input_is_data: bool) -> Result<Self> {
-        let ask = |user: &str| missing_password(user, input_is_data);
+        let ask =
+            |user: &str, is_tls_file: bool| missing_password(user, input_is_data || is_tls_file);
         let settings = Self::new(args, |name| std::env::var_os(name), ask)?;
         for name in unused(std::env::vars_os()) {
             eprintln!(
@@ -142,11 +143,12 @@ impl Settings {
         Ok(settings)
     }
 
-    /// `ask` gets a user's name, and returns the password and whether it was typed.
+    /// `ask` gets a user's name, and whether a TLS flag names standard input. It returns the password, and whether that
+    /// was typed.
     fn new(
         args: &ArgMatches,
         variables: impl Fn(&str) -> Option<OsString>,
-        ask: impl FnOnce(&str) -> Result<(String, bool)>,
+        ask: impl FnOnce(&str, bool) -> Result<(String, bool)>,
     ) -> Result<Self> {
         let sources = Sources(args, variables);
         if let Some(domain) = sources.variable(DISCOVERY)? {
@@ -200,7 +202,10 @@ impl Settings {
             (Some(user), None) => match user.split_once(':') {
                 Some((name, password)) => Some((name.into(), password.into())),
                 None => {
-                    let (password, is_typed) = ask(&user)?;
+                    let pair = settings.identity.iter().flat_map(|(cert, key)| [cert, key]);
+                    let mut files = settings.cacert.iter().chain(pair);
+                    let is_tls_file = files.any(|it| is_standard_input(it.as_ref()));
+                    let (password, is_typed) = ask(&user, is_tls_file)?;
                     settings.is_password_typed = is_typed;
                     Some((user, password))
                 }
@@ -223,7 +228,7 @@ mod tests {
                 .find(|it| it.0 == name)
                 .map(|it| it.1.into())
         };
-        let ask = |_: &str| Ok(("asked".into(), true));
+        let ask = |_: &str, _| Ok(("asked".into(), true));
         Settings::new(matches.subcommand().unwrap().1, lookup, ask)
     }
 

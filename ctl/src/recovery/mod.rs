@@ -3,7 +3,7 @@
 pub mod kubernetes;
 
 use crate::Result;
-use crate::cli::Settings;
+use crate::cli::{Settings, is_standard_input};
 use bytes::Bytes;
 use clap::{Arg, ArgAction, ArgMatches, ValueHint, value_parser};
 use rusd_backup_archive::{Access, Archive, Identities, Location, Restored, Store, Target, time};
@@ -56,9 +56,15 @@ pub fn question_args() -> [Arg; 2] {
     ]
 }
 
-/// The settings of a command with [`question_args`]. Standard input is kept for the answer.
+/// The settings of a command with [`question_args`]. Standard input is kept for the answer, and for a flag that
+/// names it as a file.
 pub fn settings(args: &ArgMatches) -> Result<Settings> {
-    Settings::beside_input(args, !args.get_flag("yes") && !args.get_flag("dry-run"))
+    let asks = !args.get_flag("yes") && !args.get_flag("dry-run");
+    // Only `rollback` has the last two.
+    let flags = ["backup-identity", "finish", "undo"].into_iter();
+    let flags = flags.filter_map(|it| args.try_get_many::<PathBuf>(it).ok()?);
+    let is_file = flags.flatten().any(|it| is_standard_input(it));
+    Settings::beside_input(args, asks || is_file)
 }
 
 pub fn prefix(args: &ArgMatches) -> Result<Bytes> {

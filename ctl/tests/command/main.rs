@@ -181,6 +181,32 @@ fn chart_write_creates_a_whole_file_or_none() {
 }
 
 #[test]
+fn a_file_on_standard_input_is_not_taken_for_the_password() {
+    let socket = tempfile::tempdir().unwrap();
+    for line in [
+        "get a --cacert=/dev/stdin",
+        "get a --cert=absent --key=/dev/stdin",
+        "undelete a --from=file:///absent --to-revision=2 --dry-run --backup-identity=/dev/stdin",
+        "rollback --undo=/dev/stdin --yes",
+    ] {
+        let mut command = Command::new("sh");
+        command.args([
+            "-c",
+            r#"echo first | "$0" --user=root --endpoints="unix://$1/absent" $2"#,
+        ]);
+        command
+            .arg(env!("CARGO_BIN_EXE_rusdctl"))
+            .arg(socket.path())
+            .arg(line);
+        let error = String::from_utf8(command.output().unwrap().stderr).unwrap();
+        assert!(
+            error.contains("uses standard input for something else"),
+            "{line}: {error}"
+        );
+    }
+}
+
+#[test]
 fn ps_shows_no_password() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
