@@ -2,6 +2,7 @@
 
 use crate::support::{Options, Server};
 use etcd_client::{GetOptions, WatchOptions};
+use rusd_kit::process::{Signal, signal};
 use std::path::Path;
 use std::process::Command;
 
@@ -61,6 +62,32 @@ async fn no_member_starts_empty_after_a_refused_restore() {
     rusdutl(base, "snapshot restore half.db --data-dir data").unwrap_err();
     std::fs::remove_file(data.join("member/RESTORING")).unwrap();
     Server::start(&data, &Options::default());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_signal_removes_the_copy_that_a_restore_from_a_data_directory_replays() {
+    let base = tempfile::tempdir().unwrap();
+    save(base.path()).await;
+    let has_copy = || {
+        let entries = std::fs::read_dir(base.path().join("new/member"));
+        let mut names = entries
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|it| it.file_name());
+        names.any(|it| it.to_string_lossy().starts_with("rusd-replay-"))
+    };
+    let mut command = Command::new(env!("CARGO_BIN_EXE_rusdutl"));
+    let command = command.args(["snapshot", "restore", "old", "--data-dir=new"]);
+    let mut restore = command.current_dir(base.path()).spawn().unwrap();
+    while restore.try_wait().unwrap().is_none() {
+        if has_copy() {
+            signal(restore.id(), Signal::TERM);
+            break;
+        }
+    }
+    restore.wait().unwrap();
+    assert!(!has_copy());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -98,7 +98,7 @@ impl<'a> Source<'a> {
         match self {
             Self::Rusd(stopped, verdict) => {
                 // By this name, the next restore recognizes what a killed one has left.
-                let dir = TempDir::with_prefix_in("rusd-replay-", scratch).map_err(at(scratch))?;
+                let dir = scratch_dir("rusd-replay-", scratch)?;
                 let machine =
                     with_progress("reading", None, |_| stopped.load(&engine, dir.path()))?;
                 warn_of_lost_end(stopped, &machine);
@@ -115,7 +115,7 @@ impl<'a> Source<'a> {
         scratch: &Path,
         work: impl FnOnce(&StateMachine) -> Result<T>,
     ) -> Result<T> {
-        let dir = scratch_dir(scratch)?;
+        let dir = scratch_dir("rusdutl-", scratch)?;
         let machine = match self {
             Self::Rusd(stopped, verdict) => {
                 let machine = with_progress("reading", None, |_| stopped.read(dir.path()))?;
@@ -174,8 +174,8 @@ pub fn open_wal(dir: &Path) -> Result<Vec<(String, File)>> {
     paths.into_iter().map(open).collect()
 }
 
-fn scratch_dir(below: &Path) -> Result<TempDir> {
-    let create = || TempDir::with_prefix_in("rusdutl-", below);
+fn scratch_dir(prefix: &str, below: &Path) -> Result<TempDir> {
+    let create = || TempDir::with_prefix_in(prefix, below);
     Ok(rusd_command_line::delete_at_signal(None, create).map_err(at(below))?)
 }
 
