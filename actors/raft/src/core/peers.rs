@@ -308,7 +308,8 @@ impl Core {
         self.gate.set_excluded(!counts);
         let mut decisions = self.vetting.decisions(self.now_ms);
         decisions.has_own_removal = self.was_removed || self.gate.membership().has_my_removal();
-        decisions.copy = self.gate.copy_wait();
+        let own = self.status.log_end.get().unwrap_or_default();
+        decisions.copy = self.gate.copy_wait(own);
         self.status.set_vetted(decisions);
     }
 }

@@ -84,6 +84,7 @@ impl Core {
                 self.applying.handed_term = Term(after.term);
                 self.proposals.forget_copies();
                 self.report_synced();
+                self.status.set_log_end(Some(self.gate.log_end()));
                 self.publish(effects);
                 reply.send(());
                 false

@@ -164,15 +164,16 @@ impl Gate {
         }
     }
 
-    /// Whom this member waits for, if the rules apply.
-    pub(crate) fn copy_wait(&self) -> Option<CopyWait> {
+    /// Whom this member waits for, if the rules apply. `own` is its last report, because the log cannot be read while a
+    /// snapshot replaces it.
+    pub(crate) fn copy_wait(&self, own: LogEnd) -> Option<CopyWait> {
         let copy = self.copy.as_ref()?;
         let with = |last: Option<(u64, u64)>| {
             let reports = self.reports(copy);
             let matching = reports.filter(|it| it.1.map(|it| it.last) == last);
             Vec::from_iter(matching.map(|it| MemberId(it.0)))
         };
-        let newer = self.floor().filter(|it| it.last > self.log_end().last);
+        let newer = self.floor().filter(|it| it.last > own.last);
         Some(CopyWait {
             id: copy.id,
             unreported: with(None),

@@ -76,6 +76,11 @@ fn a_member_that_knows_it_is_a_copy_loses_no_write_and_starts_by_itself() {
 }
 
 #[test]
+fn a_copy_judges_a_peer_while_a_snapshot_replaces_its_log() {
+    run(26, Scenario::OlderCopy, None, false);
+}
+
+#[test]
 fn a_stale_quorum_replaces_no_committed_entry() {
     explore(Scenario::StaleQuorum, &["stops for a forked quorum"]);
 }
@@ -142,5 +147,6 @@ found! {
     a_believed_stranger_is_found: AnyClaimBelieved, EmptyFirstMember, 1, "a stranger stops";
     an_unknown_old_member_that_goes_on_is_found: ReadNeverSucceeds, Joint, 9, "an old member goes on";
     a_change_that_ignores_a_full_disk_is_found: ConditionsIgnored, Joint, 4, "stopped all writes";
-    a_restore_beside_a_leaderless_member_is_found: GateOverlooksLeaderless, Joint, 24, "false alarm";
+    a_restore_beside_a_leaderless_member_is_found: GateOverlooksLeaderless, Joint, 1, "two clusters mix";
+    a_loss_that_an_old_member_reports_is_found: OldMemberProvesLoss, Joint, 1, "false alarm";
 }
