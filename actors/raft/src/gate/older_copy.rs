@@ -144,6 +144,10 @@ impl Gate {
         if is_vote && message.term > raft.term && raft.leader_id == INVALID_ID {
             raft.become_follower(message.term, INVALID_ID);
         }
+        // A candidate takes silence for a slow disk, and would stay ever longer in a term that it cannot win.
+        if is_vote {
+            self.reject_vote(message);
+        }
         Err(Refusal::Busy)
     }
 

@@ -81,6 +81,11 @@ fn a_copy_judges_a_peer_while_a_snapshot_replaces_its_log() {
 }
 
 #[test]
+fn copies_do_not_keep_a_candidate_waiting_in_a_reported_term() {
+    run(85, Scenario::OlderCopy, None, false);
+}
+
+#[test]
 fn a_stale_quorum_replaces_no_committed_entry() {
     explore(Scenario::StaleQuorum, &["stops for a forked quorum"]);
 }
