@@ -3,9 +3,9 @@
 use crate::behaviour::hash;
 use crate::lost_data::{copy, put_back};
 use crate::start_gate::{restore, save};
-use crate::support::cluster::Cluster;
+use crate::support::cluster::{Cluster, lasting_port};
 use crate::support::{Options, READY, Server};
-use etcd_client::{Client, GetOptions, Txn, TxnOp, WatchOptions};
+use etcd_client::{Client, GetOptions, MemberAddOptions, Txn, TxnOp, WatchOptions};
 
 async fn put(client: &mut Client, value: &str) -> i64 {
     let response = client.put("k", value, None).await.unwrap();
@@ -94,6 +94,28 @@ async fn a_single_member_on_a_copy_skips_the_revisions_of_its_original() {
         let server = start("--assume-no-copy=false");
         assert_eq!(revision(&mut server.client().await).await, last);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sole_voter_on_a_copy_skips_revisions_that_its_learner_never_got() {
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("data");
+    let start = || Server::start(&data, &Options::args(&[]));
+    let mut server = start();
+    let mut client = server.client().await;
+    let url = format!("http://127.0.0.1:{}", lasting_port());
+    let learner = MemberAddOptions::new().with_is_learner();
+    client.member_add([url], Some(learner)).await.unwrap();
+    let kept = put(&mut client, "kept").await;
+    server.stop();
+    let older = copy(&data);
+
+    let mut server = start();
+    let seen = put(&mut server.client().await, "lost").await;
+    server.kill();
+    put_back(&older, &data);
+    let server = start();
+    assert_gap(&mut server.client().await, kept, seen).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -28,10 +28,10 @@ pub(super) fn mark(store: &Path, log: &Log, machine: &mut StateMachine) -> Resul
     machine.mark_for_raise(Index(log.last_index()))
 }
 
-/// Whether the only member of a cluster starts on a copy of its files. The original may have served later revisions.
-/// A member with peers gets those revisions from them.
+/// Whether the only voter of a cluster starts on a copy of its files. The original may have served later revisions,
+/// which no learner needs to have. A member beside other voters gets those revisions from them.
 ///
 /// The witness is the only evidence, so the mark must be durable before the member rewrites the witness.
 pub(super) fn is_sole_copy(data_dir: &DataDir, log: &Log, own: MemberId) -> bool {
-    witness::is_original(&data_dir.store) == Some(false) && log.configured_members().eq([own])
+    witness::is_original(&data_dir.store) == Some(false) && log.is_sole_voter(own)
 }

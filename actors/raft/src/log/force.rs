@@ -103,6 +103,11 @@ impl Log {
         ids.copied().map(MemberId)
     }
 
+    /// Whether that configuration has no other voter than this member.
+    pub fn is_sole_voter(&self, member: MemberId) -> bool {
+        self.conf.state.voters == [member.0]
+    }
+
     /// The members that this one has forced out, oldest first.
     pub fn former_peers(&self) -> Vec<FormerPeer> {
         let get = |key| self.engine.get(super::REGION, key).unwrap_or_default();
