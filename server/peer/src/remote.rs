@@ -420,7 +420,10 @@ impl Remote {
                 .vetted
                 .responded(Contact::Answered(theirs), &peer)
                 .await;
-            if theirs == Some(Judgement::LostData) {
+            let vetted = &self.vetted.own.status.raft.vetted;
+            if theirs == Some(Judgement::LostData)
+                && vetted.read(|it| it.believes_loss_from(&peer.process))
+            {
                 return Err(StreamEnd::KnowsMore);
             }
             return Err(StreamEnd::Refused {

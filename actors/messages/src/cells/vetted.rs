@@ -2,7 +2,7 @@
 
 use crate::MemberId;
 use crate::lineage::CopyId;
-use crate::vetting::{Claims, Judgement};
+use crate::vetting::{Claims, Judgement, Process};
 use rusd_proto::Incarnation;
 use std::collections::BTreeMap;
 use std::sync::{PoisonError, RwLock};
@@ -36,6 +36,13 @@ pub struct CopyWait {
 }
 
 impl Decisions {
+    /// Whether a peer can know that this member has lost data. A member of the cluster that a restore has replaced
+    /// cannot: it knows the starts of other data.
+    pub fn believes_loss_from(&self, peer: &Process) -> bool {
+        let fingerprint = |claims: Option<Claims>| claims.map_or(0, |it| it.fingerprint);
+        [0, fingerprint(peer.claims)].contains(&fingerprint(self.claims))
+    }
+
     /// Why an open stream from a process must end.
     pub fn excludes(&self, member: MemberId, process: Incarnation) -> Option<Judgement> {
         match self.exclusive.get(&member) {

@@ -233,7 +233,7 @@ impl Cluster {
         let process = self.process(host);
         let judgement = process.raft.judge(&seen);
         let vetted = &process.status.raft.vetted;
-        let is_forked = vetted.read(|it| it.forked.contains_key(&seen.member));
+        let forked = vetted.read(|it| it.forked.get(&seen.member).copied());
         if judgement != Judgement::CallBack
             && process.links.judged.insert(other, judgement) != Some(judgement)
         {
@@ -241,7 +241,8 @@ impl Cluster {
                 "{host} judges {other}: {judgement:?} after {contact:?}"
             ));
         }
-        let is_alarm = is_forked
+        // Until its call-back ends, a new process of the member leaves the verdict on the earlier one in place.
+        let is_alarm = forked == Some(seen.process.incarnation.unwrap_or_default())
             || other == member && matches!(judgement, Judgement::Forked | Judgement::LostData);
         let is_current = |it: usize| {
             self.volumes[it].as_ref().map(|it| it.epoch + 1) == Some(self.world.epochs.len())
@@ -250,7 +251,7 @@ impl Cluster {
             self.world.has_forked || !is_alarm || !is_current(host) || !is_current(other),
             "false alarm: {host} judges {other} as {judgement:?}"
         );
-        if is_forked {
+        if forked.is_some() {
             self.close(host, member);
         }
         judgement

@@ -92,6 +92,8 @@ pub enum Bug {
     ReadNeverSucceeds,
     /// The start gate takes an old member without a leader for silent.
     GateOverlooksLeaderless,
+    /// A restored member believes an old one that it has lost its data.
+    OldMemberProvesLoss,
     /// The check of a membership change takes each connected member for fit.
     ConditionsIgnored,
 }

@@ -337,6 +337,10 @@ impl Cluster {
         others.clone().for_each(|it| self.kill(it));
         for (at, host) in others.chain([last]).enumerate() {
             if at + 1 == members.len() {
+                // While the old member restarts, the others pass their gates. It then tells them of lost data.
+                if !self.world.epochs[epoch - 1].has_had_etcd && self.world.random.percent(50) {
+                    self.inject(Fault::Down(last), 200);
+                }
                 self.run_for(4_000);
             }
             let volume = restored(self);

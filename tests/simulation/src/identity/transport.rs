@@ -5,7 +5,9 @@ use super::volume::Volume;
 use super::{Bug, Cluster, Fault, SLOTS, World};
 use crate::network::{id, number};
 use crate::vetting::excludes;
-use raft::eraftpb::MessageType::{MsgAppend, MsgHeartbeat, MsgRequestVoteResponse, MsgSnapshot};
+use raft::eraftpb::MessageType::{
+    MsgAppend, MsgHeartbeat, MsgRequestPreVote, MsgRequestVote, MsgRequestVoteResponse, MsgSnapshot,
+};
 use rusd_messages::judge::{Hello, Purpose, Reason};
 use rusd_messages::participation::Verdict;
 use rusd_messages::peer_keys::Observed;
@@ -213,8 +215,11 @@ impl Cluster {
             _ => None,
         };
         let ours = self.responded(host, member, Contact::Answered(reported));
+        let (process, any_peer) = (self.running(host), self.world.has(Bug::OldMemberProvesLoss));
+        let vetted = &process.status.raft.vetted;
+        let is_believed = any_peer || vetted.read(|it| it.believes_loss_from(&response.process));
         let verdict = match reported {
-            Some(Judgement::LostData) if !self.running(host).is_etcd => Verdict::LostData,
+            Some(Judgement::LostData) if is_believed && !process.is_etcd => Verdict::LostData,
             _ => Verdict::NoObjection,
         };
         self.tell(host, member, verdict);
@@ -294,7 +299,11 @@ impl Cluster {
             }
             _ => return self.process(host).raft.unreachable(id(member)),
         };
-        self.check_one_epoch(host, to);
+        // An old member can ask restored ones for their votes, but it refuses their responses.
+        let is_old = self.volume(host).epoch < self.volume(to).epoch;
+        if !is_old || !matches!(message.msg_type, MsgRequestVote | MsgRequestPreVote) {
+            self.check_one_epoch(host, to);
+        }
         if self.running(host).is_etcd || self.world.has(Bug::VoteLacksCommitTerm) {
             message.commit_term = 0;
         }
