@@ -108,7 +108,10 @@ impl Remote {
         let slot = &mut slots[usize::from(is_recorded)];
         // All requests that wait share the next call-back, so no flood of them can queue up before a member's.
         let answers = |it: &CallBack| {
-            is_recorded && it.began > asked || it.caller == process && it.ended.elapsed() < REUSE
+            // A process that is still starting may name no cluster yet, and soon answers differently.
+            let is_final = it.responses.iter().all(|it| it.cluster.is_some());
+            is_recorded && it.began > asked
+                || it.caller == process && is_final && it.ended.elapsed() < REUSE
         };
         if !slot.as_ref().is_some_and(answers) {
             if let Some(last) = slot {
