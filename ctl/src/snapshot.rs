@@ -107,7 +107,8 @@ fn with_advice(settings: &Settings, error: String) -> String {
         "A learner cannot confirm that it has every acknowledged write: give a voter in --endpoints, or --serializable \
          to save the learner's state as it is"
     } else if error.contains("a linearizable read failed") && !is_refusal {
-        "If the quorum is lost, --serializable saves one member's state as it is"
+        "If the quorum is lost, --serializable saves one member's state as it is. If that member does not respond, \
+         stop it, and run `rusdutl snapshot export` on its data directory"
     } else {
         return error;
     };
