@@ -389,6 +389,22 @@ fn a_log_that_is_marked_as_a_copy_keeps_the_mark() {
     assert!(log.lineage().unwrap().copy.is_some());
 }
 
+/// The restored directory has replaced the bootstrapped one, at the same peer URL.
+#[test]
+fn logs_keep_the_time_of_a_bootstrap_and_the_members_that_a_restore_replaced() {
+    let notes = |name| {
+        let directory = extracted(&PathBuf::from_iter([RELEASES, "rivals-1", name]));
+        let log = Log::open_read_only(&directory.path().join("data/member/wal")).unwrap();
+        let replaced: Vec<u64> = log.replaced().iter().map(|it| it.0).collect();
+        (log.bootstrapped_alone_s(), replaced)
+    };
+    assert_eq!(notes("bootstrapped.tar.gz"), (Some(1_799_549_401), vec![]));
+    assert_eq!(
+        notes("restored.tar.gz"),
+        (None, vec![0x2c90_2495_a3d3_72c7])
+    );
+}
+
 /// They open without the flag too. With it, the member keeps its history, and moves to the test's peer URL.
 #[tokio::test(flavor = "multi_thread")]
 async fn directories_with_automatic_membership_keep_their_history() {
