@@ -57,6 +57,10 @@ var exceptions = []exception{
 		prevents: "Its vote could elect a leader that lacks acknowledged writes.",
 	},
 	{
+		fault:    "The quorum needs a member whose files are a copy, and another voter is down. So two copies of three wait for the third.",
+		prevents: "The copy's vote could elect a leader that lacks writes which only the absent voter still has.",
+	},
+	{
 		fault:    "Two members have committed different entries.",
 		prevents: "One history would overwrite the only copy of the other's writes.",
 	},
@@ -85,16 +89,24 @@ var exceptions = []exception{
 		prevents: "It would serve empty, and acknowledge writes that the cluster never gets.",
 	},
 	{
-		fault:    "Members were restored from different data or with different flags, or the old cluster still has a leader.",
+		fault:    "Members were restored from different data or with different flags, or an old member still runs with a leader or with the same cluster ID.",
 		prevents: "They would hold different keys, or form separate clusters.",
+	},
+	{
+		fault:    "A cluster starts while a cluster that was restored from its archive uploads there.",
+		prevents: "Both would acknowledge writes.",
+	},
+	{
+		fault:    "No member serves yet, and the backup archive does not respond.",
+		prevents: "The start waits for up to 5 s, because the archive may show such a successor.",
 	},
 	{
 		fault:    "A restore has failed, and the member is started.",
 		prevents: "It would serve empty.",
 	},
 	{
-		fault:    "A snapshot is requested from a member whose peers are silent.",
-		prevents: "They may have a quorum, so a restore could lack acknowledged writes.",
+		fault:    "A snapshot is requested from a member that reaches no quorum.",
+		prevents: "Its peers may have a quorum, so a restore could lack acknowledged writes.",
 	},
 	{
 		fault:    "A source of a restore shows that it lacks writes.",
