@@ -29,8 +29,11 @@ pub(super) struct Epoch {
     writes: BTreeMap<RequestId, u64>,
     leaders: BTreeMap<Term, Incarnation>,
     /// Newly applied entries, and for each configuration the hosts whose acknowledgements may have committed them.
-    unchecked: Vec<(Index, Term, [Vec<Option<usize>>; 2])>,
+    unchecked: Vec<(Index, Term, [Hosts; 2])>,
 }
+
+/// The host of each voter. None if the voter does not count.
+type Hosts = Vec<Option<usize>>;
 
 pub(super) fn voters(state: &Published) -> Vec<usize> {
     let voters = state.members.iter().filter(|it| !it.is_learner);
