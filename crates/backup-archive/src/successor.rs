@@ -1,7 +1,7 @@
 //! Finds the cluster that has taken a member's place in its archive.
 //!
-//! A *successor* is a live line that was restored or forced from the member's own timeline, and follows its end. A
-//! cluster that still runs beside such a line uploads again, and so has no successor.
+//! A *successor* is a live line that was restored or forced from the member's own timeline, after that timeline's
+//! last upload. A cluster that still runs beside such a line uploads again, and so has no successor.
 
 use crate::{Catalog, Lines, Lister, Objects, Provenance, Result, Tie, time};
 use std::collections::BTreeMap;
@@ -52,8 +52,12 @@ impl Successor {
             }
         }
         let own = own?;
-        let succeeds =
-            |it: &u32| lines.follows(catalog, *it, own) && lines.contained(catalog, *it, own) > 0;
+        // A member that is forced while it lags behind the archive forks, and does not follow the end.
+        let began_later = |it| catalog.timeline(own).uploaded_ms < catalog.timeline(it).claimed_ms;
+        let succeeds = |it: &u32| {
+            lines.contained(catalog, *it, own) > 0
+                && (lines.follows(catalog, *it, own) || began_later(*it))
+        };
         let mut later = lines.open(catalog).into_iter().rev().filter(succeeds);
         later.find_map(|timeline| {
             let claim = lines.claim(timeline)?;
@@ -160,6 +164,18 @@ mod tests {
         world.begin(2, Origin::Restore(1));
         assert_eq!(world.successor(14_500), Some((2, 1)));
         assert_eq!(world.successor(14_501), None);
+        world.upload(1, 3_000);
+        assert_eq!(world.successor(3_000), None);
+    }
+
+    #[test]
+    fn a_line_that_has_forked_succeeds_until_the_own_line_goes_on() {
+        let mut world = World::new();
+        world.begin(2, Origin::Restore(1));
+        // The forced member did not have this upload.
+        world.upload(1, 1_500);
+        assert_eq!(world.lines().open(&world.catalog), [1, 2]);
+        assert_eq!(world.successor(2_000), Some((2, 1)));
         world.upload(1, 3_000);
         assert_eq!(world.successor(3_000), None);
     }

@@ -149,6 +149,7 @@ fn reason(successor: Successor) -> String {
     format!(
         "this cluster has a successor: cluster {cluster:x} with the member {member:x} was recovered from timeline \
          {follows} of the backup archive, and uploads timeline {timeline}. Send the clients there, and stop this \
-         member, which keeps its data. To serve this data anyway, restart every member with a new --backup-url"
+         member, which keeps its data. If that cluster is only a drill, stop the drill, and restart this member. To \
+         serve this data beside it, restart every member with a new --backup-url"
     )
 }
