@@ -21,7 +21,7 @@ pub(crate) struct Effects {
     /// The causes of sickness that have begun or ended.
     pub(crate) changed: Vec<Cause>,
     /// The lag of each standby that runs rusd. Only the leader has any, because only its link to a standby counts.
-    pub(crate) standby_lags_ms: BTreeMap<MemberId, u64>,
+    pub(crate) standby_lags_ms: BTreeMap<MemberId, Option<u64>>,
 }
 
 /// See the module.

@@ -46,14 +46,14 @@ static STANDBY_LAG: LazyLock<GaugeVec> = LazyLock::new(|| {
 });
 
 /// Exports exactly these lags. `shown` has the standbys of the previous call.
-pub(crate) fn standby_lags(shown: &mut Vec<MemberId>, lags_ms: &BTreeMap<MemberId, u64>) {
+pub(crate) fn standby_lags(shown: &mut Vec<MemberId>, lags_ms: &BTreeMap<MemberId, Option<u64>>) {
     for gone in shown.drain(..).filter(|it| !lags_ms.contains_key(it)) {
         drop(STANDBY_LAG.remove_label_values(&[&gone.to_string()]));
     }
     for (id, lag_ms) in lags_ms {
         STANDBY_LAG
             .with_label_values(&[&id.to_string()])
-            .set(*lag_ms as f64 / 1_000.0);
+            .set(lag_ms.map_or(f64::INFINITY, |it| it as f64 / 1_000.0));
         shown.push(*id);
     }
 }

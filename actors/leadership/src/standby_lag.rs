@@ -15,7 +15,7 @@ const SAMPLES_MAX: usize = 1_024;
 pub(crate) struct StandbyLag {
     /// The commit index at some times, in ascending order of both.
     samples: Vec<(u64, u64)>,
-    /// For each standby, the moment of the module's comment. It begins at the first tick.
+    /// For each standby, the moment of the module's comment. None until this member has seen such a moment.
     current_ms: BTreeMap<MemberId, Option<u64>>,
 }
 
@@ -26,27 +26,28 @@ impl StandbyLag {
         self.current_ms = standbys.map(known).collect();
     }
 
-    /// Returns the lag of each standby, in milliseconds.
+    /// Returns the lag of each standby, in milliseconds. None if it may be older than this member's start.
     pub(crate) fn tick(
         &mut self,
         now_ms: u64,
         committed: u64,
         reports: &Reports,
-    ) -> BTreeMap<MemberId, u64> {
+    ) -> BTreeMap<MemberId, Option<u64>> {
         if self.samples.len() >= SAMPLES_MAX {
             self.samples = self.samples.iter().copied().step_by(2).collect();
         }
-        self.samples.push((now_ms, committed));
+        // Raft has published no commit index before its first round.
+        self.samples
+            .extend((committed > 0).then_some((now_ms, committed)));
         let (mut lags, mut oldest_ms) = (BTreeMap::new(), now_ms);
         for (id, current_ms) in &mut self.current_ms {
-            let current_ms = current_ms.get_or_insert(now_ms);
             if let Some((arrived_ms, report)) = reports.get(id)
                 && let Some((at_ms, _)) = self.samples.iter().rfind(|it| it.1 <= report.applied)
             {
-                *current_ms = (*at_ms).min(*arrived_ms).max(*current_ms);
+                *current_ms = Some((*at_ms).min(*arrived_ms)).max(*current_ms);
             }
-            oldest_ms = oldest_ms.min(*current_ms);
-            lags.insert(*id, now_ms.saturating_sub(*current_ms));
+            oldest_ms = oldest_ms.min(current_ms.unwrap_or_default());
+            lags.insert(*id, current_ms.map(|it| now_ms.saturating_sub(it)));
         }
         self.samples.retain(|it| it.0 >= oldest_ms);
         lags
@@ -77,7 +78,8 @@ mod tests {
             let reports = Reports::from_iter(
                 applied(second).map(|it| (STANDBY, (second * 1_000, report(it)))),
             );
-            last = Some(lag.tick(second * 1_000, committed(second), &reports)[&STANDBY] / 1_000);
+            last = lag.tick(second * 1_000, committed(second), &reports)[&STANDBY]
+                .map(|it| it / 1_000);
             assert!(lag.samples.len() <= SAMPLES_MAX);
         }
         last
@@ -91,6 +93,15 @@ mod tests {
         assert_eq!(run(lag, 41..=3_633, busy, |_| None), Some(3_600));
         assert!(run(lag, 3_634..=3_634, busy, |_| Some(busy(3_534))) >= Some(100));
         assert_eq!(run(lag, 3_635..=3_635, busy, |it| Some(busy(it))), Some(0));
+    }
+
+    #[test]
+    fn a_standby_that_was_behind_before_the_start_has_no_known_lag() {
+        let lag = &mut StandbyLag::default();
+        assert_eq!(run(lag, 1..=1, |_| 0, |_| Some(5)), None);
+        assert_eq!(run(lag, 2..=5, |_| 7, |_| None), None);
+        assert_eq!(run(lag, 6..=9, |_| 7, |_| Some(5)), None);
+        assert_eq!(run(lag, 10..=10, |_| 7, |_| Some(7)), Some(0));
     }
 
     #[test]

@@ -30,8 +30,13 @@ impl Metrics {
         self.0.lines().any(|line| line.starts_with(prefix))
     }
 
-    /// The series of a metric.
+    /// The series of a metric that have a finite value.
     pub fn samples<'a>(&'a self, name: &'a str) -> impl Iterator<Item = Sample<'a>> {
+        self.all_samples(name).filter(|it| it.value.is_finite())
+    }
+
+    /// The same, with the infinite ones.
+    pub(crate) fn all_samples<'a>(&'a self, name: &'a str) -> impl Iterator<Item = Sample<'a>> {
         self.0.lines().filter_map(move |line| {
             let rest = line.strip_prefix(name)?;
             let (labels, rest) = match rest.strip_prefix('{') {
@@ -39,7 +44,7 @@ impl Metrics {
                 None => ("", rest.strip_prefix(' ')?),
             };
             let value: f64 = rest.split_whitespace().next()?.parse().ok()?;
-            value.is_finite().then_some(Sample { labels, value })
+            (!value.is_nan()).then_some(Sample { labels, value })
         })
     }
 

@@ -219,7 +219,7 @@ fn describe(cluster: &Observed<'_>, member: &Member, findings: &[Finding]) -> Me
                 .map_or("healthy", |it| it.health),
         },
         lag_entries: cluster.lag(member),
-        lag_seconds: standby::lag_seconds(cluster, member),
+        lag_seconds: standby::lag_seconds(cluster, member).filter(|it| it.is_finite()),
         db_bytes: member.status().map(|it| it.db_size).filter(|it| *it > 0),
         alarms: data::alarms_of(cluster, member),
         quota_bytes: member.quota(),

@@ -11,7 +11,7 @@ const LAG_SECONDS_MAX: f64 = 30.0;
 pub(super) fn lag_seconds(cluster: &Observed<'_>, standby: &Member) -> Option<f64> {
     let id = format!("{:x}", standby.listed.id);
     let metrics = cluster.members.iter().filter_map(Member::metrics);
-    let samples = metrics.flat_map(|it| it.samples(STANDBY_LAG_METRIC));
+    let samples = metrics.flat_map(|it| it.all_samples(STANDBY_LAG_METRIC));
     let own = samples.filter(|it| it.label("member_id") == Some(&id));
     own.map(|it| it.value).reduce(f64::max)
 }
@@ -27,7 +27,12 @@ pub(super) fn lag(cluster: &Observed<'_>, found: &mut Findings) {
             );
             continue;
         };
-        let message = format!("The standby {name} is up to {seconds:.1} s behind.");
+        let message = match seconds.is_finite() {
+            true => format!("The standby {name} is up to {seconds:.1} s behind."),
+            false => format!(
+                "The standby {name} has been behind since the leader's start, or for longer."
+            ),
+        };
         match seconds > LAG_SECONDS_MAX {
             true => found.add(
                 Level::Warning,

@@ -5,6 +5,7 @@ fn the_lag_of_a_standby_comes_from_the_leader_and_blocks_nothing() {
     for (metric, level, lag) in [
         (r#"{member_id="4"} 0.8"#, Level::Ok, Some(0.8)),
         (r#"{member_id="4"} 31"#, Warning, Some(31.0)),
+        (r#"{member_id="4"} inf"#, Warning, None),
         (r#"{member_id="5"} 31"#, Unchecked, None),
     ] {
         let mut cluster = healthy(4);
