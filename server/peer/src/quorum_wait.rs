@@ -41,9 +41,9 @@ impl Peers {
             ),
         };
         let remedy = format!(
-            "Start the other voters. If their data is lost for good, restart this member with --vote-from-copy={}, \
-             which can lose the writes since the copy. If no quorum is left, start the member with the newest log with \
-             --force-new-cluster",
+            "Start the other voters. If they run etcd or rusd 2.0.0 and have a leader, restart that leader. If their \
+             data is lost for good, restart this member with --vote-from-copy={}, which can lose the writes since the \
+             copy. If no quorum is left, start the member with the newest log with --force-new-cluster",
             wait.id
         );
         Some((
