@@ -95,7 +95,7 @@ impl Autopilot {
             State::Empty { ticket, .. } if is_new(ticket) => {
                 (ticket, "a process of that name has no data")
             }
-            State::Unusable { is_due: true } if is_holder => (0, "its data is unusable"),
+            State::Unusable { is_due: true, .. } if is_holder => (0, "its data is unusable"),
             _ => return None,
         };
         if !self.is_open(view, seat) || self.occupant(view, &report.own.urls, seat.member).is_some()

@@ -5,6 +5,9 @@ use rusd_proto::quorum::majority;
 
 const RUNBOOK: &str = "A majority has started without usable data: check that their volumes are mounted. If those are \
                        lost for good, follow \"Recovering from quorum loss\" in docs/runbooks.md";
+/// A forced member tells all old ones that they are removed. Forcing an old one would stop the new cluster.
+const SUCCEEDED: &str = "Members were told that they are removed. If another member was forced to form a new cluster, \
+                         stop this one and do not force it: see \"When an old member returns\" in docs/cluster.md.";
 
 impl Autopilot {
     /// What each member answers that does not run Raft, and what to do.
@@ -25,7 +28,23 @@ impl Autopilot {
             .iter()
             .filter(|it| !self.peers.at(it.1).is_some_and(lacks_data));
         if possible.count() < majority(voters.len()) {
-            return RUNBOOK.to_owned();
+            let was_told = |it: &Report| {
+                matches!(
+                    it.state,
+                    State::Unusable {
+                        is_removed: true,
+                        ..
+                    }
+                )
+            };
+            return match voters
+                .iter()
+                .filter_map(|it| self.peers.at(it.1))
+                .any(was_told)
+            {
+                true => format!("{SUCCEEDED} Otherwise: {RUNBOOK}"),
+                false => RUNBOOK.to_owned(),
+            };
         }
         let cause = |(name, urls): &(&String, &Vec<String>)| match self.peers.answer_at(urls)? {
             Answer::Failed(error) => Some(format!("{name}: {error}. ")),

@@ -470,9 +470,10 @@ impl Autopilot {
             Phase::Empty => self.empty_state(),
             Phase::Created | Phase::Opening => (State::Opening, self.owner),
             Phase::Running(view) => (State::Running(view.clone()), self.owner_in(view)),
-            Phase::Unusable { due_ms, .. } => (
+            Phase::Unusable { due_ms, damage } => (
                 State::Unusable {
                     is_due: self.now_ms >= *due_ms,
+                    is_removed: damage.is_none(),
                 },
                 self.owner,
             ),

@@ -222,6 +222,9 @@ pub enum State {
     Unusable {
         /// Whether its backoff has passed.
         is_due: bool,
+        /// Whether its data is intact, and a peer has told it of its removal. Release 2.0.0 does not send this.
+        #[serde(default)]
+        is_removed: bool,
     },
 }
 

@@ -188,7 +188,10 @@ impl Runner {
                 ticket: 0x10 + n,
                 source: Some(Source::Nothing),
             },
-            "unusable" => State::Unusable { is_due: true },
+            "unusable" | "expelled" => State::Unusable {
+                is_due: true,
+                is_removed: args.word(1) == "expelled",
+            },
             _ => State::Running(view_of(member, &args, &self.cluster).into()),
         };
         Answer::Report(Box::new(Report {
