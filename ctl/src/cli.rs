@@ -143,6 +143,7 @@ pub fn command() -> Command {
     let shell = Arg::new("SHELL")
         .required(true)
         .value_parser(value_parser!(clap_complete::Shell));
+    let [apply, diff] = crate::access::commands();
     let of_etcdctl = Command::new("rusdctl")
         .version(env!("CARGO_PKG_VERSION"))
         .about(env!("CARGO_PKG_DESCRIPTION"))
@@ -154,7 +155,7 @@ pub fn command() -> Command {
     // etcdctl's flags keep its rule that the last value wins. A repeated switch drops no value.
     let all = with_repeatable(of_etcdctl, |it| !it.is_positional()).subcommands([
         crate::log::command(),
-        crate::transfer::export::command(),
+        crate::access::with_access(crate::transfer::export::command()),
         crate::transfer::import::command(),
         crate::snapshot::command(),
         Command::new("doctor")
@@ -173,6 +174,8 @@ pub fn command() -> Command {
         crate::clients::command(),
         crate::policy::quota::command(),
         crate::policy::limit::command(),
+        apply,
+        diff,
         crate::chart::command(),
         Command::new("completion")
             .about("Prints shell completions")

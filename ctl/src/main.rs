@@ -12,6 +12,7 @@ macro_rules! eprintln {
     ($($text:tt)*) => { eprint!("{}\n", format_args!($($text)*)) };
 }
 
+mod access;
 mod backup;
 mod bench;
 mod chart;
@@ -82,6 +83,7 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
         Some(("del", args)) => keys::del::run(args)?,
         Some(("watch", args)) => keys::watch::run(args)?,
         Some(("log", args)) => log::run(args)?,
+        Some(("export", args)) if args.get_flag("access") => output = access::export(args)?,
         Some(("export", args)) => transfer::export::run(args)?,
         Some(("import", args)) => status = transfer::import::run(args)?,
         Some(("snapshot", args)) => output = snapshot::run(args)?.into(),
@@ -117,6 +119,8 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
         Some(("limit", args)) => {
             output = block_on(policy::limit::run(&cli::Settings::of(args)?, args))?.into()
         }
+        Some(("apply", args)) => (output, status) = access::apply(args)?,
+        Some(("diff", args)) => (output, status) = access::diff(args)?,
         Some(("completion", args)) => {
             let shell: &clap_complete::Shell = args.get_one("SHELL").ok_or("SHELL is missing")?;
             clap_complete::generate(*shell, &mut cli::command(), "rusdctl", &mut output);

@@ -447,6 +447,7 @@ const ROOMS: &[Room] = &[
             "terminal_size",
             "tokio",
             "tokio-rustls",
+            "toml",
             "tonic",
             "tower",
             "unicode-width",
