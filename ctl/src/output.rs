@@ -40,6 +40,18 @@ impl Output {
         self.buffer.push(b'\n');
     }
 
+    /// As [`line`](Self::line), but a terminal also gets newlines and tabs. Neither can overwrite what it shows.
+    pub fn lines(&mut self, stored: &[u8]) {
+        if !self.is_terminal {
+            return self.line(stored);
+        }
+        for line in stored.split(|it| *it == b'\n') {
+            let cells = line.split(|it| *it == b'\t').map(text::value_text);
+            self.text(&Vec::from_iter(cells).join("\t"));
+            self.buffer.push(b'\n');
+        }
+    }
+
     pub fn flush_if_full(&mut self) -> Result<()> {
         match self.buffer.len() < BUFFER_BYTES {
             true => Ok(()),

@@ -39,12 +39,12 @@ impl Printer {
         }
     }
 
-    fn stored(&mut self, bytes: &[u8]) {
+    fn stored(&mut self, bytes: &[u8], print: fn(&mut Output, &[u8])) {
         match self.is_hex {
             true => self.line(String::from_iter(
                 bytes.iter().map(|byte| format!("\\x{byte:02x}")),
             )),
-            false => self.out.line(bytes),
+            false => print(&mut self.out, bytes),
         }
     }
 
@@ -96,9 +96,9 @@ impl Printer {
     fn kv(&mut self, kv: &KeyValue) {
         if !self.is_json {
             if !self.omits_keys {
-                self.stored(&kv.key);
+                self.stored(&kv.key, Output::line);
             }
-            return self.stored(&kv.value);
+            return self.stored(&kv.value, Output::lines);
         }
         self.out.text("{");
         self.base64("key", &kv.key);

@@ -25,3 +25,9 @@ func TestDoctorOmitsOkFindingsOnlyOnATerminal(t *testing.T) {
 		}
 	}
 }
+
+func TestATerminalGetsTheLinesAndTabsOfAValueButNotOfAKey(t *testing.T) {
+	c := startTenants(t, ofRusd())
+	c.set("/k\n=a:\n\tb\r\n")
+	same(t, "get", c.onTerminal("$P get /k --prefix").ends(0, ""), "/k\\u000a\r\na:\r\n\tb\\u000d\r\n\r\n")
+}
