@@ -10,6 +10,7 @@ use crate::scan::{self, Listing};
 use clap::{ArgMatches, Command};
 use rusd_proto::etcdserverpb::RangeRequest;
 use rusd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use std::io::{IsTerminal, stdout};
 
 #[rustfmt::skip]
 pub fn command() -> Command {
@@ -77,6 +78,21 @@ fn request(args: &ArgMatches) -> Result<RangeRequest> {
     })
 }
 
+/// For a key that does not exist. A failure stays silent, because the user may be allowed to read only that key.
+fn suggest_prefix(cluster: &Cluster, missed: &RangeRequest) {
+    let below = RangeRequest {
+        count_only: true,
+        serializable: missed.serializable,
+        ..scan::of_prefix(&missed.key, missed.revision)
+    };
+    let response = cluster.run(async |client, to| client.range(to, below).await);
+    if let Ok(count @ 1..) = response.map(|it| it.count) {
+        eprintln!(
+            "Hint: no key has exactly this name. Add --prefix to get the keys that start with it ({count} found)."
+        );
+    }
+}
+
 pub fn run(args: &ArgMatches) -> Result<()> {
     let (request, settings) = (request(args)?, Settings::of(args)?);
     if request.keys_only && request.count_only {
@@ -104,6 +120,9 @@ pub fn run(args: &ArgMatches) -> Result<()> {
     } else {
         let read = || cluster.run(async |client, to| client.range(to, request.clone()).await);
         let response = scan::despite_election(read)?;
+        if response.count == 0 && request.range_end.is_empty() && stdout().is_terminal() {
+            suggest_prefix(cluster, &request);
+        }
         printer.begin(response.header);
         if request.count_only {
             printer.line(response.count);

@@ -31,3 +31,12 @@ func TestATerminalGetsTheLinesAndTabsOfAValueButNotOfAKey(t *testing.T) {
 	c.set("/k\n=a:\n\tb\r\n")
 	same(t, "get", c.onTerminal("$P get /k --prefix").ends(0, ""), "/k\\u000a\r\na:\r\n\tb\\u000d\r\n\r\n")
 }
+
+func TestGetSuggestsPrefixOnlyOnATerminalAndForKeysThatExist(t *testing.T) {
+	c := startTenants(t, ofRusd())
+	c.set("/a/1=v", "/a/12=v")
+	harness.Check(t, lacks(c.onTerminal("$P get /a/").ends(0, ""), "Add --prefix to get the keys that start with it (2 found)"))
+	for line, want := range map[string]string{"/a/ | cat": "", "/b": "", "/a/ --rev=1": "", "/a/1": "/a/1\r\nv\r\n"} {
+		same(t, line, c.onTerminal("$P get "+line).ends(0, ""), want)
+	}
+}
