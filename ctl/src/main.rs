@@ -80,7 +80,7 @@ fn run(matches: &ArgMatches) -> Result<ExitCode> {
     match matches.subcommand() {
         Some(("put", args)) => keys::put::run(args)?,
         Some(("get", args)) => keys::get::run(args)?,
-        Some(("del", args)) => keys::del::run(args)?,
+        Some(("del", args)) => status = keys::del::run(args)?,
         Some(("watch", args)) => keys::watch::run(args)?,
         Some(("log", args)) => log::run(args)?,
         Some(("export", args)) if args.get_flag("access") => output = access::export(args)?,

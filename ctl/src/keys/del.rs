@@ -4,10 +4,13 @@ use super::printer::Printer;
 use super::{from_key_arg, is_on, range, range_args, switch};
 use crate::cli::Settings;
 use crate::cluster::Cluster;
-use crate::{Result, scan, text};
+use crate::{Result, recovery, scan, text};
+use bytes::Bytes;
 use clap::{ArgMatches, Command};
-use rusd_proto::etcdserverpb::DeleteRangeRequest;
 use rusd_proto::etcdserverpb::kv_client::KvClient;
+use rusd_proto::etcdserverpb::{DeleteRangeRequest, RangeRequest};
+use std::io::{IsTerminal, stderr, stdin};
+use std::process::ExitCode;
 use std::time::Duration;
 
 /// `del a b` looks like the deletion of two keys. As in etcdctl, there is this long to notice.
@@ -19,6 +22,7 @@ pub fn command() -> Command {
         .args(range_args(true))
         .args([
             from_key_arg(),
+            switch("yes", "On a terminal, do not ask before deleting all keys"),
             switch("prev-kv", "Print the deleted keys and values"),
             switch(
                 "range",
@@ -27,7 +31,35 @@ pub fn command() -> Command {
         ])
 }
 
-pub fn run(args: &ArgMatches) -> Result<()> {
+/// The question to ask if the range has all keys. Many clusters keep all keys under `/`, so that prefix counts too.
+/// A narrower range never asks, so that a script's behavior does not depend on the other keys.
+fn question(cluster: &Cluster, key: &Bytes, range_end: &Bytes) -> Option<String> {
+    let (zero, has_no_end) = (Bytes::from_static(b"\0"), range_end[..] == *b"\0");
+    if key[..] > b"/"[..] || !has_no_end && range_end[..] < b"0"[..] {
+        return None;
+    }
+    let count = |key: &Bytes, range_end: &Bytes| {
+        let request = RangeRequest {
+            range_end: range_end.clone(),
+            ..scan::probe(key, false)
+        };
+        let response = cluster.run(async |client, to| client.range(to, request).await);
+        response.ok().map(|it| it.count)
+    };
+    // A user may be allowed to delete keys that it cannot count.
+    let total = count(&zero, &zero);
+    let is_all = *key == zero && has_no_end
+        || total.is_some_and(|it| it > 0 && count(key, range_end) >= total);
+    let found = total.map(|it| format!(" ({it} found)")).unwrap_or_default();
+    is_all.then(|| {
+        format!(
+            "Delete all keys of the cluster at {}{found}?",
+            cluster.connection.url
+        )
+    })
+}
+
+pub fn run(args: &ArgMatches) -> Result<ExitCode> {
     let ((key, range_end), settings) = (range(args)?, Settings::of(args)?);
     if args.contains_id("RANGE_END") && !is_on(args, "range") {
         let [from, to] = [&key, &range_end].map(|it| text::key_text(it));
@@ -37,13 +69,23 @@ pub fn run(args: &ArgMatches) -> Result<()> {
         );
         std::thread::sleep(RANGE_DELAY);
     }
+    let cluster = Cluster::open(&settings, true)?;
+    if !is_on(args, "yes")
+        && stdin().is_terminal()
+        && stderr().is_terminal()
+        && let Some(question) = question(&cluster, &key, &range_end)
+        && !recovery::is_confirmed(&question)?
+    {
+        eprintln!("Nothing was deleted.");
+        return Ok(ExitCode::FAILURE);
+    }
     let request = DeleteRangeRequest {
         key,
         range_end,
         prev_kv: is_on(args, "prev-kv"),
     };
-    let response = Cluster::open(&settings, true)?
-        .run(async |client, to| client.write(to, request, KvClient::delete_range).await)?;
+    let response =
+        cluster.run(async |client, to| client.write(to, request, KvClient::delete_range).await)?;
     let mut printer = Printer::new(&settings, args);
     printer.begin(response.header);
     printer.line(response.deleted);
@@ -52,5 +94,5 @@ pub fn run(args: &ArgMatches) -> Result<()> {
         printer.listed_kv("prev_kvs", &scan::decode(record)?)?;
     }
     printer.end_list();
-    printer.end()
+    printer.end().map(|()| ExitCode::SUCCESS)
 }

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"fmt"
 	"os/exec"
 	"strings"
 	"testing"
@@ -39,4 +40,25 @@ func TestGetSuggestsPrefixOnlyOnATerminalAndForKeysThatExist(t *testing.T) {
 	for line, want := range map[string]string{"/a/ | cat": "", "/b": "", "/a/ --rev=1": "", "/a/1": "/a/1\r\nv\r\n"} {
 		same(t, line, c.onTerminal("$P get "+line).ends(0, ""), want)
 	}
+}
+
+func TestDelAsksOnATerminalBeforeItDeletesAllKeys(t *testing.T) {
+	c := startTenants(t, ofRusd())
+	answered := func(line, answer string, status int) string {
+		j := c.onTerminal("$P del " + line)
+		j.until("(2 found)? [y/N]")
+		fmt.Fprintln(j.in, answer)
+		return j.ends(status, "")
+	}
+	c.set("/a=v", "/b=v")
+	for _, line := range []string{`"" --prefix`, `"" --from-key`, "/ --prefix", "/ z --range"} {
+		harness.Check(t, lacks(answered(line, "", 1), "Nothing was deleted"))
+	}
+	harness.Check(t, lacks(answered(`"" --prefix`, "y", 0), "\n2\r\n"))
+	for _, line := range []string{`"" --prefix --yes`, `"" --prefix </dev/null`, "/a --prefix"} {
+		c.set("/a=v")
+		same(t, line, c.onTerminal("$P del "+line).ends(0, ""), "1\r\n")
+	}
+	c.set("/a=v", "other=v")
+	same(t, "a part", c.onTerminal("$P del / --prefix").ends(0, ""), "1\r\n")
 }
