@@ -23,6 +23,7 @@ mod cluster;
 mod console;
 mod doctor;
 mod enable_auth;
+mod hint;
 mod keys;
 mod log;
 mod output;
@@ -71,6 +72,9 @@ fn fail(error: &str) -> u8 {
         return CLOSED_PIPE;
     }
     eprintln!("Error: {}", text::printable(error));
+    if let Some(hint) = hint::of(error) {
+        eprintln!("Hint: {hint}");
+    }
     USAGE_ERROR
 }
 

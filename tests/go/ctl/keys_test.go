@@ -472,3 +472,12 @@ func TestAHangupLeavesNoScratchDirectoryOfRusdutl(t *testing.T) {
 	same(t, "the exit status", fmt.Sprint(j.cmd.ProcessState.ExitCode()), "129")
 	c.hasFiles("copy.db", "s.db")
 }
+
+func TestAnAbsentServerAndThePeerPortGetAHint(t *testing.T) {
+	onRusdAndEtcd(t, func(c tenants) {
+		for _, line := range []string{"get a", "usage"} {
+			c.run(line+" --dial-timeout=1s --endpoints=unix://absent", 2, "Hint: no server listens there")
+			c.run(line+" --endpoints="+c.server.PeerURL, 2, "Hint: check that --endpoints has a client URL")
+		}
+	})
+}
