@@ -17,6 +17,12 @@ const FORMATS: [&str; 3] = ["table", "simple", "json"];
 /// The commands that only etcdctl has.
 const OF_ETCDCTL: &str = "alarm auth check compaction defrag diagnosis downgrade elect endpoint lease lock make-mirror \
     member move-leader role txn user";
+/// The commands that rusdutl has, and rusdctl lacks: in each group, and in none.
+const OF_RUSDUTL: [(&str, &str); 3] = [
+    ("snapshot ", "export restore status"),
+    ("backup ", "get history list remove restore verify"),
+    ("", "check defrag discard hashkv migrate revert"),
+];
 const NOTES: &str = "\
 Each connection flag and --write-out can be set by etcdctl's environment variable, such as ETCDCTL_ENDPOINTS.
 A flag overrides its variable.
@@ -64,15 +70,15 @@ pub fn is_secret(name: &str) -> bool {
 
 /// Names the program that has the unknown command `word`.
 fn elsewhere(word: &str, line: &[String]) -> Option<String> {
-    if ["restore", "status"].contains(&word) && line.iter().any(|it| it == "snapshot") {
-        return Some(format!(
-            "this command works on a file: run `rusdutl snapshot {word}`"
-        ));
-    }
-    let is_known = OF_ETCDCTL.split(' ').any(|it| it == word);
-    is_known.then(|| {
-        format!("rusdctl has no such command: run `etcdctl {word}`, which works with rusd")
-    })
+    let is_in = |list: &str| list.split(' ').any(|it| it == word);
+    let is_typed = |group: &str| group.is_empty() || line.iter().any(|it| it == group.trim_end());
+    let offline = OF_RUSDUTL.iter().find(|it| is_typed(it.0) && is_in(it.1));
+    let offline =
+        offline.map(|(group, _)| format!("`rusdutl {group}{word}`, which works on files"));
+    let online = is_in(OF_ETCDCTL).then(|| format!("`etcdctl {word}`, which works with rusd"));
+    let others = Vec::from_iter(online.into_iter().chain(offline));
+    (!others.is_empty())
+        .then(|| format!("rusdctl has no such command: run {}", others.join(", or ")))
 }
 
 /// Parses a command line, which begins with the program. An error quotes no secret.

@@ -247,7 +247,12 @@ fn revert() -> Command {
 pub fn parse(line: impl IntoIterator<Item = OsString>) -> clap::error::Result<ArgMatches> {
     let command = command();
     let line = words::normalize(&command, line);
-    command.try_get_matches_from(line)
+    command
+        .try_get_matches_from(&line)
+        .map_err(|error| match words::elsewhere(&error, &line) {
+            Some(text) => self::command().error(error.kind(), text),
+            None => error,
+        })
 }
 
 /// Lets switches and etcdutl's flags be repeated. clap refuses a second value for any other flag that takes one.

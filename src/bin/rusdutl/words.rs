@@ -1,13 +1,54 @@
 //! Rewrites a command line that `etcdutl` accepts into the form that clap parses.
 //!
 //! `etcdutl` takes flags before, between and after the names of commands, and any unambiguous prefix of a name. The
-//! word after a flag is its value, even if it begins with a dash.
+//! word after a flag is its value, even if it begins with a dash. A word that belongs to another tool gets that tool's name.
 
 use clap::Command;
+use clap::error::ContextKind;
 use std::ffi::OsString;
 
 /// Commands that `etcdutl` lacks. They do not make a prefix of one of its commands ambiguous.
 const OWN_COMMANDS: [&str; 4] = ["check", "discard", "export", "man"];
+
+/// The program that has each of these commands for running clusters, and their group.
+const ONLINE_COMMANDS: [(&str, &str, &str); 4] = [
+    ("rusdctl", "snapshot ", "save"),
+    ("rusdctl", "backup ", "now"),
+    (
+        "rusdctl",
+        "",
+        "apply bench chart clients console del diff doctor enable-auth export get import limit log put quota resize \
+         rollback top undelete watch",
+    ),
+    (
+        "etcdctl",
+        "",
+        "alarm auth compaction downgrade elect endpoint lease lock make-mirror member move-leader role txn user",
+    ),
+];
+
+/// Names the program that has the command or the flag which `error` rejects. `line` is normalized.
+pub fn elsewhere(error: &clap::Error, line: &[OsString]) -> Option<String> {
+    const OFFLINE: &str = "rusdutl works on files, and connects to no cluster";
+    if error
+        .get(ContextKind::InvalidArg)
+        .is_some_and(|it| it.to_string() == "--endpoints")
+    {
+        return Some(format!("{OFFLINE}: omit --endpoints, or run rusdctl"));
+    }
+    let word = error.get(ContextKind::InvalidSubcommand)?.to_string();
+    let typed = line
+        .get(1)
+        .filter(|it| *it == "snapshot" || *it == "backup");
+    let typed = typed
+        .map(|it| format!("{} ", it.display()))
+        .unwrap_or_default();
+    let has_word = |list: &str| list.split(' ').any(|it| it == word);
+    let (program, ..) = ONLINE_COMMANDS
+        .iter()
+        .find(|it| it.1 == typed && has_word(it.2))?;
+    Some(format!("{OFFLINE}: run `{program} {typed}{word}`"))
+}
 
 /// Puts the full names of the commands first, and joins each flag with its value. `words` begins with the program.
 pub fn normalize(root: &Command, words: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
