@@ -33,6 +33,7 @@ const DIFF_TIMEOUT: Duration = Duration::from_millis(500);
 pub fn command() -> Command {
     Command::new("log")
         .about("Lists the changes of a prefix, newest first")
+        .after_help("The cluster stores no users or times. `rusdutl backup history` reads those from a continuous backup.")
         .args([
             bytes_arg("PREFIX", "The prefix of the keys").required(true),
             flag("limit", "N", "The most changes to list")
@@ -274,12 +275,19 @@ impl Search {
             ));
         }
         Some(format!(
-            "The history before revision {} has been compacted. A continuous backup has older changes: \
-             rusdutl backup history URL {} --prefix",
+            "The history before revision {} has been compacted. A continuous backup has older changes, with users and \
+             times: {}",
             self.compacted_revision()?,
-            shell::word(prefix)
+            history_command(prefix)
         ))
     }
+}
+
+fn history_command(prefix: &Bytes) -> String {
+    format!(
+        "rusdutl backup history URL {} --prefix",
+        shell::word(prefix)
+    )
 }
 
 pub fn run(args: &ArgMatches) -> Result<()> {
@@ -312,5 +320,11 @@ pub fn run(args: &ArgMatches) -> Result<()> {
     }
     out.flush()?;
     search.note(&prefix).inspect(|note| eprintln!("{note}"));
+    if !settings.json && !search.changes.is_empty() && search.compacted_revision().is_none() {
+        eprintln!(
+            "A continuous backup has the user and the time of each change: {}",
+            history_command(&prefix)
+        );
+    }
     Ok(())
 }

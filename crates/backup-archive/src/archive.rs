@@ -1,18 +1,17 @@
-//! Reads an archive: restores a state, and lists the changes of keys.
+//! Reads an archive: lists it, and restores a state.
 
 use crate::catalog::no_base;
-use crate::history::{applied_history, records_at, retained_history};
+use crate::history::records_at;
 use crate::replay::{Checks, Observer, Replay};
 use crate::scratch::{Guard, Scratch};
 use crate::{
     ArchiveError, Base, Catalog, Claim, Identities, Inventory, Kind, Lines, Lister, LogObject,
     Objects, Point, Provenance, Result, Target, Tie, Window, base, segment,
 };
-use prost::Message;
 use rusd_etcd_files::Progress;
 use rusd_proto::etcdserverpb::Member;
 use rusd_proto::mvccpb::KeyValue;
-use rusd_state::{Applied, StateMachine};
+use rusd_state::StateMachine;
 use rusd_storage::engine::{Engine, Memory, Tree, WriteBatch};
 use rusd_storage::{At, KeyRange, MvccOptions, MvccStore};
 use std::cell::OnceCell;
@@ -57,19 +56,6 @@ pub struct Verified {
     pub window: Window,
     /// How many values of HashKV were compared.
     pub hashes: u64,
-}
-
-/// A change of a key.
-#[derive(Clone, Debug, PartialEq)]
-pub struct KeyChange {
-    /// Its timeline.
-    pub timeline: u32,
-    /// When it was made. None if that was before the window started.
-    pub time_ms: Option<u64>,
-    /// Whether the key was deleted.
-    pub is_delete: bool,
-    /// The key as written. Of a deletion, the key and the revision.
-    pub kv: KeyValue,
 }
 
 impl<'a> Archive<'a> {
@@ -381,50 +367,6 @@ impl<'a> Archive<'a> {
             (window, bases)
         };
         Ok(windows.into_iter().map(with_bases).collect())
-    }
-
-    /// Reports the changes of a range of keys in all windows, oldest first.
-    pub fn history(
-        &mut self,
-        range: &KeyRange,
-        only: Option<u32>,
-        progress: Progress<'_>,
-        report: &mut dyn FnMut(KeyChange),
-    ) -> Result<()> {
-        for (window, bases) in self.windows(only)? {
-            let mut tell = |time_ms, is_delete, record: &[u8]| {
-                // The record was encoded by this process.
-                let kv = KeyValue::decode(record).unwrap_or_default();
-                report(KeyChange {
-                    timeline: window.timeline,
-                    time_ms,
-                    is_delete,
-                    kv,
-                });
-            };
-            let first = bases
-                .first()
-                .ok_or_else(|| no_base(window.timeline, None))?;
-            let mut replay = self.start(first, self.scratch.engine()?, Checks::Cheap, progress)?;
-            let view = replay.machine.views().load();
-            retained_history(&view, range, &mut |is_delete, record| {
-                tell(None, is_delete, record)
-            })
-            .map_err(ArchiveError::local)?;
-            drop(view);
-            let mut observe = |applied: &Applied, store: &MvccStore, time_ms| {
-                applied_history(applied, store, range, &mut |is_delete, record| {
-                    tell(Some(time_ms), is_delete, record)
-                });
-            };
-            self.advance(
-                &mut replay,
-                (Target::Newest, window.end.index),
-                progress,
-                &mut observe,
-            )?;
-        }
-        Ok(())
     }
 
     pub(crate) fn read_base(

@@ -3,12 +3,42 @@
 //! A mark is *undated* if its uploader did not know when the entries before it were committed. The state is then
 //! unknown from the last dated mark to the next one, unless those entries change no data.
 
-use crate::segment::{Entry, Mark};
+use crate::segment::{Entry, Mark, Segment};
 use crate::{ArchiveError, Kind, Result, time};
 use rusd_proto::RequestKind;
 
 /// A restore to a time is refused if it may lack writes that are older than this.
 const UNDATED_MS_MAX: u64 = 1_000;
+
+/// When an entry was committed, as far as the archive knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChangeTime {
+    /// At this time, or at most a second earlier.
+    At(u64),
+    /// At an unknown time before this one.
+    Before(u64),
+    /// The uploader's clock was in doubt, the uploader was catching up, or only a base snapshot has the change.
+    Unknown,
+}
+
+impl ChangeTime {
+    /// Of the entries between a mark and the previous one. `is_ahead` says that the mark's time is implausibly late.
+    pub(crate) fn of(segment: &Segment, mark: &Mark, is_ahead: bool) -> Self {
+        if is_ahead || segment.undated.binary_search(&mark.index).is_ok() {
+            Self::Unknown
+        } else if mark.since_ms != 0 && mark.time_ms.saturating_sub(mark.since_ms) > UNDATED_MS_MAX
+        {
+            Self::Before(mark.time_ms)
+        } else {
+            Self::At(mark.time_ms)
+        }
+    }
+
+    /// Whether it is certainly before this time.
+    pub(crate) fn precedes(self, time_ms: u64) -> bool {
+        matches!(self, Self::At(latest_ms) | Self::Before(latest_ms) if latest_ms < time_ms)
+    }
+}
 
 /// The undated marks that a replay has passed since the last dated one.
 #[derive(Clone, Copy, Debug)]

@@ -9,14 +9,14 @@
 //!   claim      the first object of a timeline                       segment  log entries
 //!   base       base snapshots                                       sealing  compression and encryption
 //!   location   URLs                                                 objects  the store as a trait; store implements it
-//!   replay     applies segments to a base                           archive  restore and history
+//!   replay     applies segments to a base                           archive  restore
 //!   notes      what members tell each other                         verify   checksums and proofs
 //!   inventory  a catalog with its notes                             spool    uploads of base snapshots
 //!   dating     whether the state at a time is known                 scratch  temporary space
 //!   lines      how timelines descend from each other                intent   keeps a timeline to one log
 //!   provenance what a member stores about its timelines             removal  an operator removes a line
 //!   listing    lists only the parts that a task needs               liveness whether a cluster still uploads
-//!   successor  which cluster has taken a member's place
+//!   successor  which cluster has taken a member's place             history  who changed a key, and when
 //! ```
 //!
 //! Every call blocks. None may be made inside an async runtime.
@@ -53,10 +53,12 @@ pub mod time;
 mod verify;
 mod write_behind;
 
-pub use archive::{Archive, KeyChange, Restored, Temporary, Verified};
+pub use archive::{Archive, Restored, Temporary, Verified};
 pub use catalog::{Catalog, Target, Timeline, Window};
 pub use claim::Claim;
+pub use dating::ChangeTime;
 pub use error::{ArchiveError, Kind, Result};
+pub use history::{Author, KeyChange};
 pub use intent::Intent;
 pub use inventory::Inventory;
 pub use lines::{Descent, Lines};

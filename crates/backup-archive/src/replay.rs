@@ -1,10 +1,11 @@
 //! Loads a base snapshot and applies segments to it. Every step is compared with what the live member recorded.
 
 use crate::base::{Fingerprint, Info};
-use crate::dating::{Doubt, changes_data};
+use crate::dating::{ChangeTime, Doubt, changes_data};
 use crate::segment::{Compaction, Mark, Segment};
 use crate::write_behind::WriteBehind;
 use crate::{Anchor, ArchiveError, Base, Claim, Guard, Kind, Point, Result, Target};
+use bytes::Bytes;
 use rusd_etcd_files::Image;
 use rusd_proto::ids::{Index, Term};
 use rusd_state::{Applied, Effect, Entry, EntryKind, StateMachine};
@@ -27,8 +28,8 @@ const SORTED_RECORDS: usize = 1 << 18;
 /// The live member records the hash of a compaction within a few segments.
 const COMPACTIONS_KEPT: usize = 64;
 
-/// Receives each applied entry, with the store after it and the time by which the live member had applied it.
-pub(crate) type Observer<'a> = &'a mut dyn FnMut(&Applied, &MvccStore, u64);
+/// Receives the result of each entry, the store after it, and the entry's data and time.
+pub(crate) type Observer<'a> = &'a mut dyn FnMut(&Applied, &MvccStore, (&Bytes, ChangeTime));
 
 /// Which records of the live member a replay compares.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -244,8 +245,9 @@ impl Replay {
                 }
                 reached_ms = reached_ms.min(time_ms);
             }
+            let time = ChangeTime::of(segment, mark, self.is_ahead(segment, mark));
             while self.index() < mark.index && !self.has_reached(target, through) {
-                self.apply_next(name, segment, mark.time_ms, observe)?;
+                self.apply_next(name, segment, time, observe)?;
             }
             if self.index() == mark.index {
                 self.compare_mark(name, mark)?;
@@ -262,11 +264,14 @@ impl Replay {
         Ok(false)
     }
 
+    fn is_ahead(&self, segment: &Segment, mark: &Mark) -> bool {
+        !segment.is_clock_checked && self.plausible_ms.is_some_and(|it| mark.time_ms > it)
+    }
+
     /// Whether a restore to a time ends before a mark. Fails if the state at that time is unknown.
     fn stops_before(&mut self, segment: &Segment, mark: &Mark, time_ms: u64) -> Result<bool> {
-        let is_ahead =
-            !segment.is_clock_checked && self.plausible_ms.is_some_and(|it| mark.time_ms > it);
-        let is_undated = is_ahead || segment.undated.binary_search(&mark.index).is_ok();
+        let is_ahead = self.is_ahead(segment, mark);
+        let is_undated = ChangeTime::of(segment, mark, is_ahead) == ChangeTime::Unknown;
         if !is_undated && mark.time_ms <= time_ms {
             self.doubt = None;
             return Ok(false);
@@ -316,7 +321,7 @@ impl Replay {
         &mut self,
         name: &str,
         segment: &Segment,
-        time_ms: u64,
+        time: ChangeTime,
         observe: Observer<'_>,
     ) -> Result<()> {
         let at = usize::try_from(self.index() - segment.after).ok();
@@ -341,7 +346,7 @@ impl Replay {
         let Some(applied) = applied.map_err(failed)? else {
             return Ok(());
         };
-        observe(&applied, self.machine.store(), time_ms);
+        observe(&applied, self.machine.store(), (&entry.data, time));
         let bytes = |it: &Change| it.record.len() + size_of::<Change>();
         let changed: usize = applied.changes.iter().map(bytes).sum();
         self.unwritten_bytes += changed.max(entry.data.len());

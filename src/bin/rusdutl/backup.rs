@@ -3,12 +3,12 @@
 use crate::cli::{self, Args, flag, switch};
 use crate::output::{size, with_progress};
 use crate::snapshot::{NewCluster, SnapshotFile};
-use crate::{Result, mark};
+use crate::{Result, history, mark};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::{Arg, ArgGroup, Command, value_parser};
 use rusd_backup_archive::{
-    Access, Archive, Identities, KeyChange, Location, Point, Provenance, Removal, Restored, Store,
-    Target, Window, time,
+    Access, Archive, Identities, Location, Point, Provenance, Removal, Restored, Store, Target,
+    Window, time,
 };
 use rusd_console::decode::{Manifest, manifest};
 use rusd_proto::mvccpb::KeyValue;
@@ -102,8 +102,15 @@ pub fn command() -> Command {
             ))),
             with_key(replaying(
                 "history",
-                "Prints the changes of keys, including compacted ones",
-            )),
+                "Prints who changed keys and when, including compacted changes",
+            ))
+            .arg(
+                flag(
+                    "since",
+                    "Omit the changes before this time, in RFC 3339 or relative like -10m",
+                )
+                .value_name("TIME"),
+            ),
             remove_command(),
         ])
 }
@@ -134,7 +141,7 @@ pub fn run(args: Args<'_>) -> Result {
         "verify" => verify(args, &store),
         "get" if args.get::<String>("write-out")? == "yaml" => get_manifests(args, &store),
         "get" => get(args, &store),
-        _ => history(args, &store),
+        _ => history::run(args, &store),
     }
 }
 
@@ -144,7 +151,7 @@ fn open_store(args: Args<'_>) -> Result<(Store, Location)> {
     Ok((store.with_notice(|text| eprintln!("{text}")), location))
 }
 
-fn open<'a>(args: Args<'_>, store: &'a Store, scratch: &'a Path) -> Result<Archive<'a>> {
+pub fn open<'a>(args: Args<'_>, store: &'a Store, scratch: &'a Path) -> Result<Archive<'a>> {
     let keys = Identities::read_all(args.paths("backup-identity"))?;
     let mut archive = Archive::open_outline(store, keys, scratch)?;
     if args.is_set("skip-hash-check") {
@@ -153,7 +160,7 @@ fn open<'a>(args: Args<'_>, store: &'a Store, scratch: &'a Path) -> Result<Archi
     Ok(archive)
 }
 
-fn timeline(args: Args<'_>) -> Option<u32> {
+pub fn timeline(args: Args<'_>) -> Option<u32> {
     args.optional("timeline").copied()
 }
 
@@ -169,7 +176,7 @@ fn target(args: Args<'_>) -> Result<(Target, Option<u32>)> {
     Ok((target, timeline(args)))
 }
 
-fn range(args: Args<'_>) -> Result<KeyRange> {
+pub fn range(args: Args<'_>) -> Result<KeyRange> {
     let key = args.get::<OsString>("KEY")?.clone().into_vec();
     Ok(match args.is_set("prefix") {
         true => KeyRange::prefix(key),
@@ -177,7 +184,7 @@ fn range(args: Args<'_>) -> Result<KeyRange> {
     })
 }
 
-fn is_json(args: Args<'_>) -> Result<bool> {
+pub fn is_json(args: Args<'_>) -> Result<bool> {
     match args.get::<String>("write-out")?.as_str() {
         "json" => Ok(true),
         "simple" | "table" => Ok(false),
@@ -393,7 +400,7 @@ fn verify(args: Args<'_>, store: &Store) -> Result {
 }
 
 /// As `etcdctl -w json` prints it.
-fn kv_json(kv: &KeyValue) -> Value {
+pub fn kv_json(kv: &KeyValue) -> Value {
     json!({
         "key": BASE64_STANDARD.encode(&kv.key),
         "create_revision": kv.create_revision,
@@ -471,38 +478,4 @@ fn get_manifests(args: Args<'_>, store: &Store) -> Result {
             ).into()),
         }
     })
-}
-
-fn write_change(change: &KeyChange, is_json: bool) -> io::Result<()> {
-    let (timeline, kv, time) = (change.timeline, &change.kv, change.time_ms.map(time::show));
-    let kind = if change.is_delete { "DELETE" } else { "PUT" };
-    if is_json {
-        let line = json!({"timeline": timeline, "time": time, "type": kind, "kv": kv_json(kv)});
-        return writeln!(stdout(), "{line}");
-    }
-    let (time, revision, key) = (
-        time.as_deref().unwrap_or("-"),
-        kv.mod_revision,
-        kv.key.escape_ascii(),
-    );
-    let value = (!change.is_delete).then(|| format!("\t{}", kv.value.escape_ascii()));
-    writeln!(
-        stdout(),
-        "{timeline}\t{revision}\t{time}\t{kind}\t{key}{}",
-        value.unwrap_or_default()
-    )
-}
-
-fn history(args: Args<'_>, store: &Store) -> Result {
-    let (scratch, range, is_json) = (temp_dir(), range(args)?, is_json(args)?);
-    let (mut archive, mut written) = (open(args, store, &scratch)?, Ok(()));
-    with_progress("replaying", None, |progress| {
-        archive.history(&range, timeline(args), progress, &mut |change| {
-            if written.is_ok() {
-                written = write_change(&change, is_json);
-            }
-        })
-    })?;
-    written?;
-    Ok(archive.check_complete(timeline(args))?)
 }

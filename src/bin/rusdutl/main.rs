@@ -11,6 +11,7 @@ mod cli;
 mod directory;
 mod events;
 mod evidence;
+mod history;
 mod mark;
 mod output;
 mod quota;

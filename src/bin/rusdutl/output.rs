@@ -89,11 +89,7 @@ pub fn print(args: Args<'_>, fields: &[Field], sentence: Option<String>) -> Resu
 }
 
 /// Shows how far some work is, if standard error is a terminal.
-pub fn with_progress<T>(
-    doing: &'static str,
-    total_bytes: Option<u64>,
-    work: impl FnOnce(Progress<'_>) -> T,
-) -> T {
+pub fn progress_bar(doing: &'static str, total_bytes: Option<u64>) -> ProgressBar {
     let (bar, template) = match total_bytes {
         Some(total) => (
             ProgressBar::new(total),
@@ -103,9 +99,19 @@ pub fn with_progress<T>(
     };
     match ProgressStyle::with_template(template) {
         Ok(style) if !bar.is_hidden() => bar.set_style(style),
-        _ => return work(&|_| {}),
+        _ => return ProgressBar::hidden(),
     }
     bar.set_message(doing);
     bar.enable_steady_tick(Duration::from_millis(200));
+    bar
+}
+
+/// Does some work under a [`progress_bar`].
+pub fn with_progress<T>(
+    doing: &'static str,
+    total_bytes: Option<u64>,
+    work: impl FnOnce(Progress<'_>) -> T,
+) -> T {
+    let bar = progress_bar(doing, total_bytes);
     work(&|bytes| bar.inc(bytes))
 }

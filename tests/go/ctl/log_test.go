@@ -31,6 +31,7 @@ func (c tenants) logged(line string) (changes []string, compacted int64) {
 func TestLogShowsChangesAndTheirDifferences(t *testing.T) {
 	onRusdAndEtcd(t, func(c tenants) {
 		const header = "REVISION    OPERATION  SIZE       KEY\n"
+		const hint = "A continuous backup has the user and the time of each change: rusdutl backup history URL /a/ --prefix\n"
 		same(c.t, "an empty store", c.run("log ''", 0), header)
 		c.set("/a/text=one\ntwo\n", "/b=outside")
 		c.set("/a/text=one\n2\u202e\n", "/a/\xff\n=\x00")
@@ -50,9 +51,9 @@ func TestLogShowsChangesAndTheirDifferences(t *testing.T) {
     @@ -0,0 +1,2 @@
     +one
     +two
-`)
+`+hint)
 		h.Check(c.t, lacks(c.onTerminal("$P log /a/ -p").ends(0, ""), `+2\u202e`))
-		same(c.t, "the deletes", c.run("log /a/ --deleted", 0), header+"4           delete     -          /a/text\n")
+		same(c.t, "the deletes", c.run("log /a/ --deleted", 0), header+"4           delete     -          /a/text\n"+hint)
 		c.run("log /a/ --limit=2", 0, "the newest 2 changes")
 		h.Must(c.Client.Compact(c.Ctx, 4))
 		c.run("log /a/ --patch", 0, "4 delete - /a/text The previous value has been compacted. The history before revision 4",

@@ -3,8 +3,9 @@
 use crate::cluster::{Cluster, INTERVAL_MS, Node, RETENTION_MS, config, restore};
 use crate::scenarios::{started, timelines};
 use crate::store::{EPOCH_MS, Store};
-use rusd_backup_archive::{Identities, Kind, Target};
+use rusd_backup_archive::{Archive, ChangeTime, Identities, KeyChange, KeyRange, Kind, Target};
 use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -295,4 +296,79 @@ fn a_machine_that_boots_ahead_expires_no_point_early() {
     assert_eq!(store.catalog().windows()[0].start, start);
     cluster.run(2 * RETENTION_MS, 1);
     assert_ne!(store.catalog().windows()[0].start, start);
+}
+
+/// The changes of all keys, and the bytes that were read for them.
+fn history(store: &Store, since_ms: u64) -> (Vec<KeyChange>, u64) {
+    let (scratch, mut changes, read) = (std::env::temp_dir(), Vec::new(), AtomicU64::new(0));
+    let mut archive = Archive::open(store, Identities::default(), &scratch).unwrap();
+    let progress = |bytes| {
+        read.fetch_add(bytes, Ordering::Relaxed);
+    };
+    let all = KeyRange::prefix("k");
+    archive
+        .history(&all, (None, since_ms), &progress, &mut |it| {
+            changes.push(it)
+        })
+        .unwrap();
+    (changes, read.into_inner())
+}
+
+#[test]
+fn history_shows_no_time_of_a_wrong_clock() {
+    for skew_ms in [DAY_MS, -DAY_MS] {
+        let store = Store::new(0);
+        let mut cluster = keeping_all(&store, 1);
+        set_machine(&mut cluster, skew_ms);
+        cluster.run(3_000, 1);
+        set_machine(&mut cluster, 0);
+        cluster.run(9_000, 1);
+        let (changes, mut undated) = (history(&store, 0).0, 0);
+        for change in &changes {
+            let made = cluster
+                .log
+                .iter()
+                .find(|it| it.revision == change.kv.mod_revision);
+            let made_ms = made.unwrap().time_ms;
+            match change.time {
+                ChangeTime::At(ms) => assert!(ms.abs_diff(made_ms) <= 1_100, "{change:?}"),
+                ChangeTime::Before(ms) => assert!(made_ms <= ms + 1, "{change:?}"),
+                ChangeTime::Unknown => undated += usize::from(made_ms > EPOCH_MS + 2_000),
+            }
+        }
+        assert!((1..changes.len() / 2).contains(&undated), "{undated}");
+        // A change without a time may be recent.
+        let recent = history(&store, EPOCH_MS + 4_000).0;
+        assert_eq!(
+            recent
+                .iter()
+                .filter(|it| it.time == ChangeTime::Unknown)
+                .count(),
+            undated
+        );
+    }
+}
+
+#[test]
+fn history_since_a_time_starts_at_the_nearest_earlier_base() {
+    let store = Store::new(0);
+    let mut cluster = started(&store, 1);
+    cluster.run(RETENTION_MS, 1);
+    let bases = store.catalog().timeline(1).bases.clone();
+    assert!(bases.len() > 2);
+    let (all, all_bytes) = history(&store, 0);
+    let base_ms = bases[bases.len() - 2].point.time_ms;
+    for since_ms in [base_ms - 1, base_ms, base_ms + 1, base_ms + 500, u64::MAX] {
+        let is_recent = |it: &&KeyChange| matches!(it.time, ChangeTime::At(ms) if ms >= since_ms);
+        let (changes, bytes) = history(&store, since_ms);
+        assert_eq!(
+            changes,
+            Vec::from_iter(all.iter().filter(is_recent).cloned())
+        );
+        assert_eq!(changes.is_empty(), since_ms == u64::MAX);
+        assert!(
+            since_ms <= base_ms || bytes < all_bytes,
+            "{bytes} of {all_bytes}"
+        );
+    }
 }

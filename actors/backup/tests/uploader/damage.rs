@@ -258,7 +258,7 @@ fn history_has_compacted_changes_and_survives_a_merge_during_the_replay() {
     let mut archive = Archive::open_outline(&store, Identities::default(), &scratch).unwrap();
     cluster.run(12_000, 0);
     let mut found = Vec::new();
-    let history = archive.history(&KeyRange::prefix("k"), None, &|_| {}, &mut |change| {
+    let history = archive.history(&KeyRange::prefix("k"), (None, 0), &|_| {}, &mut |change| {
         found.push((
             change.kv.mod_revision,
             (!change.is_delete).then_some(change.kv),
@@ -301,13 +301,18 @@ fn a_replay_deletes_in_bulk_and_its_history_has_each_deleted_key() {
     let mut archive = Archive::open(&store, Identities::default(), &scratch).unwrap();
     archive.verify(None, &|_| {}).unwrap();
     let mut found = Vec::new();
-    let history = archive.history(&KeyRange::prefix("k999"), None, &|_| {}, &mut |change| {
-        found.push((
-            change.kv.mod_revision,
-            change.kv.key.to_vec(),
-            change.is_delete,
-        ));
-    });
+    let history = archive.history(
+        &KeyRange::prefix("k999"),
+        (None, 0),
+        &|_| {},
+        &mut |change| {
+            found.push((
+                change.kv.mod_revision,
+                change.kv.key.to_vec(),
+                change.is_delete,
+            ));
+        },
+    );
     history.unwrap();
     let events = cluster.model.events().iter();
     let events = events.filter(|it| it.key.starts_with(b"k999"));
