@@ -30,6 +30,11 @@ pub fn is_object(key: &[u8], value: &[u8]) -> bool {
     key.starts_with(b"/registry/") || starts.iter().any(|it| value.starts_with(it))
 }
 
+/// These providers authenticate the key together with the value.
+pub fn is_bound_to_its_key(value: &[u8]) -> bool {
+    value.starts_with(b"k8s:enc:aesgcm:") || value.starts_with(b"k8s:enc:kms:")
+}
+
 /// The namespace in a key of the form `ROOT/RESOURCE/NAMESPACE/NAME`.
 fn namespace_in<'a>(key: &'a [u8], resource: &str) -> Option<&'a [u8]> {
     let mut parts = key.rsplit(|byte| *byte == b'/').skip(1);

@@ -60,8 +60,8 @@ pub fn question_args() -> [Arg; 2] {
 /// names it as a file.
 pub fn settings(args: &ArgMatches) -> Result<Settings> {
     let asks = !args.get_flag("yes") && !args.get_flag("dry-run");
-    // Only `rollback` has the last two.
-    let flags = ["backup-identity", "finish", "undo"].into_iter();
+    // Only `rollback` has the last three.
+    let flags = ["backup-identity", "finish", "undo", "from-export"].into_iter();
     let flags = flags.filter_map(|it| args.try_get_many::<PathBuf>(it).ok()?);
     let is_file = flags.flatten().any(|it| is_standard_input(it));
     Settings::beside_input(args, asks || is_file)

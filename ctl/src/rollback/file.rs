@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 
 const MAGIC: &[u8; 16] = b"rusd rollback 1\n";
 const BUFFER_BYTES: usize = 128 << 10;
+/// Stands for the revision of an export, which may be that of another cluster.
+pub const OF_EXPORT: i64 = 0;
 
 #[derive(Clone, Message)]
 pub struct Header {
@@ -17,7 +19,7 @@ pub struct Header {
     pub prefix: Bytes,
     #[prost(uint64, tag = "2")]
     pub cluster_id: u64,
-    /// The revisions that the values `before` and `after` were read at.
+    /// The revisions that the values `before` and `after` were read at, or [`OF_EXPORT`].
     #[prost(int64, tag = "3")]
     pub before_revision: i64,
     #[prost(int64, tag = "4")]

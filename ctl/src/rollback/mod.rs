@@ -1,15 +1,16 @@
-//! `rusdctl rollback`: makes a prefix equal to an earlier state, while the cluster serves.
+//! `rusdctl rollback`: makes a prefix equal to an earlier state or to an export, while the cluster serves.
 //!
 //! ```text
-//!   archive or history --+
-//!                        +--> plan --> guards, question --> file --> write --> compare
-//!   current keys --------+
+//!   archive, history or export --+
+//!                                +--> plan --> guards, question --> file --> write --> compare
+//!   current keys ----------------+
 //! ```
 //!
 //! Writing and comparing read only the file. `--finish` starts from it, and `--undo` swaps its two states.
 
 mod api_servers;
 mod compare;
+mod exported;
 mod file;
 mod plan;
 mod report;
@@ -17,23 +18,27 @@ mod write;
 
 use crate::cli::Settings;
 use crate::cluster::Cluster;
-use crate::recovery::{self, OTHER_CLUSTER, file_flag, switch};
+use crate::recovery::{self, OTHER_CLUSTER, file_flag, flag, switch};
 use crate::{Result, scan, text};
 use api_servers::Guard;
 use clap::parser::ValueSource;
-use clap::{ArgGroup, ArgMatches, Command};
-use file::{Draft, Header, PlanFile};
+use clap::{ArgGroup, ArgMatches, Command, value_parser};
+use exported::Exported;
+use file::{Draft, Header, OF_EXPORT, PlanFile};
+use plan::Source;
 use report::Report;
 use rusd_proto::shell;
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 const USAGE: &str = "\
 rusdctl rollback [OPTIONS] <PREFIX> --to-revision <REVISION>
        rusdctl rollback [OPTIONS] <PREFIX> --from <URL> <--to-time <TIME>|--to-revision <REVISION>>
+       rusdctl rollback [OPTIONS] <PREFIX> --from-export <FILE>
        rusdctl rollback [OPTIONS] <--finish <FILE>|--undo <FILE>>";
 const NOTES: &str = "\
-Without --from, the old keys come from the cluster's own history. That also works with etcd.
+Without --from or --from-export, the old keys come from the cluster's own history. That also works with etcd.
 A key that has a lease, or had one then, is not written and not compared.
 The exit status is 0 if the prefix is equal at the end, 1 if it differs or you decline, and 2 for a refusal or error.";
 
@@ -42,12 +47,17 @@ pub fn command() -> Command {
     let [prefix, source @ ..] = recovery::source_args();
     let of_new_plan = ["PREFIX", "from", "timeline", "backup-identity", "save", "allow-no-slash", "allow-empty"];
     Command::new("rollback")
-        .about("Makes a prefix equal to its state at an earlier time or revision")
+        .about("Makes a prefix equal to its state at an earlier time or revision, or to an export")
         .override_usage(USAGE)
         .after_help(NOTES)
         .arg(prefix.required_unless_present_any(["finish", "undo"]))
         .args(source)
         .args([
+            file_flag("from-export", "A file that `rusdctl export` has written, also at another cluster")
+                .conflicts_with_all(["from", "timeline", "backup-identity"]),
+            flag("from-prefix", "PREFIX", "The prefix that the keys have in the export, if it is another one")
+                .value_parser(value_parser!(OsString))
+                .conflicts_with_all(["to-time", "to-revision", "finish", "undo"]),
             file_flag("save", "The new file for the plan and its values. The default is rollback-TIME.plan"),
             file_flag("finish", "Complete the rollback that saved this file").conflicts_with_all(of_new_plan),
             file_flag("undo", "Undo the rollback that saved this file").conflicts_with_all(of_new_plan),
@@ -56,7 +66,7 @@ pub fn command() -> Command {
             switch(api_servers::OVERRIDE, "Do not check that the tenant's Kubernetes API servers are stopped"),
         ])
         .args(recovery::question_args())
-        .group(ArgGroup::new("target").args(["to-time", "to-revision", "finish", "undo"]).required(true))
+        .group(ArgGroup::new("target").args(["to-time", "to-revision", "from-export", "finish", "undo"]).required(true))
 }
 
 /// Where the entries of a plan are.
@@ -80,10 +90,16 @@ fn new_draft(args: &ArgMatches) -> Result<Draft> {
 
 fn empty_prefix_error(header: &Header, report: &Report) -> String {
     let (prefix, revision) = (&header.prefix, header.after_revision);
-    let empty = format!(
-        "the prefix {} was empty at revision {revision}",
-        shell::word(prefix)
-    );
+    let empty = match revision {
+        OF_EXPORT => format!(
+            "the export has no key for the prefix {}",
+            shell::word(prefix)
+        ),
+        _ => format!(
+            "the prefix {} was empty at revision {revision}",
+            shell::word(prefix)
+        ),
+    };
     if report.has_keys() || prefix.is_empty() || prefix.starts_with(b"/") {
         return format!(
             "{empty}. Check both, or give --allow-empty to delete its {} keys",
@@ -91,7 +107,7 @@ fn empty_prefix_error(header: &Header, report: &Report) -> String {
         );
     }
     format!(
-        "{empty}, and is empty now. Kubernetes adds a leading slash to its --etcd-prefix: try {}",
+        "{empty}, and it is empty now. Kubernetes adds a leading slash to its --etcd-prefix: try {}",
         shell::word([b"/", &prefix[..]].concat())
     )
 }
@@ -107,23 +123,34 @@ fn new_plan(cluster: &mut Cluster, args: &ArgMatches) -> Result<(Report, Guard, 
     let mut draft = (!args.get_flag("dry-run"))
         .then(|| new_draft(args))
         .transpose()?;
+    let export = args.get_one::<PathBuf>("from-export");
+    let exported = export
+        .map(|it| Exported::open(it, &prefix, args))
+        .transpose()?;
     let replayed = args.contains_id("from").then(|| recovery::replay(args));
     let replayed = replayed.transpose().map_err(|error| error.text)?;
-    let archived = replayed.as_ref().map(|it| &it.restored);
     let now = scan::current(cluster, &prefix)?;
-    let revision = match &replayed {
-        Some(replayed) => {
+    let revisions = exported.as_ref().map(|it| it.revisions(now.revision));
+    let (revision, source) = match (replayed, exported) {
+        (_, Some(exported)) => (OF_EXPORT, Source::Export(exported)),
+        (Some(replayed), _) => {
             let restored = &replayed.restored;
             eprintln!(
                 "replayed timeline {} to {}",
                 restored.claim.timeline, restored.point
             );
             replayed.check_cluster(args, now.cluster_id)?;
-            restored.point.revision
+            (
+                restored.point.revision,
+                Source::Archive(Box::new(replayed.restored)),
+            )
         }
-        None => *args
-            .get_one("to-revision")
-            .ok_or("--to-time needs --from")?,
+        (None, None) => (
+            *args
+                .get_one("to-revision")
+                .ok_or("--to-time needs --from")?,
+            Source::History,
+        ),
     };
     let mut guard = Guard::new(&prefix, now.revision);
     let header = Header {
@@ -133,8 +160,9 @@ fn new_plan(cluster: &mut Cluster, args: &ArgMatches) -> Result<(Report, Guard, 
         after_revision: revision,
     };
     let mut report = Report::new(&header);
+    report.export = revisions;
     draft.iter_mut().try_for_each(|it| it.append(&header))?;
-    let old_keys = plan::make(cluster, &header, archived, |entry| {
+    let old_keys = plan::make(cluster, &header, &source, |entry| {
         guard.observe(&entry);
         report.add(&entry);
         draft.iter_mut().try_for_each(|it| it.append(&entry))

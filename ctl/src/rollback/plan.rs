@@ -1,5 +1,6 @@
 //! Makes the entries of a plan, by a merge of the old keys with the current ones.
 
+use super::exported::Exported;
 use super::file::{Entry, Header};
 use crate::Result;
 use crate::cluster::Cluster;
@@ -15,14 +16,24 @@ fn entry(kv: &KeyValue, live: Option<&KeyValue>, old: Option<&KeyValue>) -> Entr
     }
 }
 
-/// Visits the old keys in order. Without an archive, they come from the cluster's history.
+/// Where the old keys come from.
+pub enum Source {
+    History,
+    Archive(Box<Restored>),
+    Export(Exported),
+}
+
+/// Visits the old keys in order.
 fn read_old(
     cluster: &mut Cluster,
     header: &Header,
-    archived: Option<&Restored>,
+    source: &Source,
     mut visit: impl FnMut(&mut Cluster, KeyValue) -> Result<()>,
 ) -> Result<()> {
-    if let Some(restored) = archived {
+    if let Source::Export(exported) = source {
+        return exported.read(&mut |kv| visit(cluster, kv));
+    }
+    if let Source::Archive(restored) = source {
         let mut result = Ok(());
         let read = restored.read(&KeyRange::prefix(header.prefix.clone()), &mut |kv| {
             result = visit(cluster, kv);
@@ -53,12 +64,12 @@ fn read_old(
 pub fn make(
     cluster: &mut Cluster,
     header: &Header,
-    archived: Option<&Restored>,
+    source: &Source,
     mut emit: impl FnMut(Entry) -> Result<()>,
 ) -> Result<usize> {
     let (mut live, mut old_keys) = (Scan::new(&header.prefix, header.before_revision), 0);
     cluster.start_phase();
-    read_old(cluster, header, archived, |cluster, old| {
+    read_old(cluster, header, source, |cluster, old| {
         while let Some(new) = live.next_if(cluster, |key| *key < old.key)? {
             emit(entry(&new, Some(&new), None))?;
         }

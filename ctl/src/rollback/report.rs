@@ -1,7 +1,8 @@
 //! The plan and its outcome, as text and as JSON. It keeps the names of the changed keys, and no value.
 
 use super::compare::Comparison;
-use super::file::{Entry, Header};
+use super::exported::Revisions;
+use super::file::{Entry, Header, OF_EXPORT};
 use crate::recovery::kubernetes;
 use crate::text;
 use serde::Serialize;
@@ -36,8 +37,10 @@ struct Step {
 #[derive(Default, Serialize)]
 pub struct Report {
     prefix: String,
-    /// The revision whose state is restored.
+    /// The revision whose state is restored, or [`OF_EXPORT`].
     revision: i64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub export: Option<Revisions>,
     #[serde(flatten)]
     total: Counts,
     equal: usize,
@@ -130,28 +133,37 @@ impl Report {
         for node in &self.deleted_nodes {
             plan += &format!("The Node {node} will be deleted: restart its kubelet afterwards\n");
         }
+        plan.extend(self.export.as_ref().map(Revisions::advice));
+        let target = match self.revision {
+            OF_EXPORT => "the export".into(),
+            revision => format!("revision {revision}"),
+        };
         let Self {
             prefix,
-            revision,
             total,
             equal,
             leased,
             ..
         } = self;
         plan + &format!(
-            "{prefix} to revision {revision}: {} to create, {} to change, {} to delete, {equal} equal, \
+            "{prefix} to {target}: {} to create, {} to change, {} to delete, {equal} equal, \
              {leased} skipped for a lease.\n",
             total.create, total.change, total.delete
         )
     }
 
     pub fn outcome(&self) -> String {
-        let (prefix, target, planned) = (&self.prefix, self.revision, self.changes());
+        let (prefix, planned) = (&self.prefix, self.changes());
+        let (target, flag) = match self.revision {
+            OF_EXPORT => ("the export".into(), "--from-export".into()),
+            revision => (
+                format!("its state at revision {revision}"),
+                format!("--to-revision {revision}"),
+            ),
+        };
         let Some(comparison) = &self.comparison else {
             return match planned {
-                0 => format!(
-                    "Nothing was written. {prefix} already equals its state at revision {target}.\n"
-                ),
+                0 => format!("Nothing was written. {prefix} already equals {target}.\n"),
                 _ => "Nothing was written.\n".into(),
             };
         };
@@ -168,12 +180,12 @@ impl Report {
         );
         text + &match comparison.differing.len() {
             0 => {
-                format!("At revision {revision}, {prefix} equals its state at revision {target}.\n")
+                format!("At revision {revision}, {prefix} equals {target}.\n")
             }
             count => format!(
-                "At revision {revision}, {prefix} differs from its state at revision {target}. Keys that another \
+                "At revision {revision}, {prefix} differs from {target}. Keys that another \
                  client has written since the plan: {count}.\nTo replace those too, stop that client and start a new \
-                 rollback with --to-revision {target}.\n"
+                 rollback with {flag}.\n"
             ),
         }
     }

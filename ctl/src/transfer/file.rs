@@ -5,6 +5,7 @@ use crate::{Result, text};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use rusd_proto::mvccpb::KeyValue;
+use rusd_proto::shell;
 use serde::Deserialize;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek};
@@ -22,8 +23,7 @@ struct Header {
     format: String,
     prefix: Option<String>,
     prefix_base64: Option<String>,
-    #[serde(rename = "revision")]
-    _revision: Option<i64>,
+    revision: Option<i64>,
 }
 
 /// Any line after the header.
@@ -128,7 +128,8 @@ fn parse_key(line: &[u8]) -> Result<Option<KeyValue>> {
     }))
 }
 
-fn parse_prefix(line: &[u8]) -> Result<Bytes> {
+/// The prefix and the revision.
+fn parse_header(line: &[u8]) -> Result<(Bytes, Option<i64>)> {
     if line.starts_with(b"\xff\xfe") || line.starts_with(b"\xfe\xff") {
         return Err("the file is in UTF-16: save it as UTF-8".into());
     }
@@ -137,12 +138,22 @@ fn parse_prefix(line: &[u8]) -> Result<Bytes> {
     };
     let header: Header = parse(line).map_err(example)?;
     match header.format == FORMAT {
-        true => field("prefix", header.prefix, header.prefix_base64),
+        true => Ok((
+            field("prefix", header.prefix, header.prefix_base64)?,
+            header.revision,
+        )),
         false => Err(format!(
             "the format {:.100} is not {FORMAT}: use a newer rusdctl",
             header.format
         )),
     }
+}
+
+pub fn repeated_key(key: &[u8]) -> String {
+    format!(
+        "an earlier line has the key {:.1000} too: remove one",
+        text::key_text(key)
+    )
 }
 
 /// The lines that are not blank, without what editors add.
@@ -191,6 +202,8 @@ pub struct Export {
     /// The length and the time of the last write.
     version: (u64, SystemTime),
     pub prefix: Bytes,
+    /// A file that a person has written may have none.
+    pub revision: Option<i64>,
 }
 
 fn version(file: &File) -> io::Result<(u64, SystemTime)> {
@@ -206,7 +219,7 @@ fn spool(input: impl Read) -> io::Result<File> {
     );
     io::copy(&mut input.by_ref().take(READ_BYTES as u64), &mut copy)?;
     let is_export =
-        matches!(Lines::new(&copy)?.next(), Ok(Some(line)) if parse_prefix(line).is_ok());
+        matches!(Lines::new(&copy)?.next(), Ok(Some(line)) if parse_header(line).is_ok());
     if is_export {
         copy.seek(io::SeekFrom::End(0))?;
         io::copy(&mut input, &mut copy)?;
@@ -246,16 +259,29 @@ impl Export {
             version(&file).map_err(unreadable)?,
             Lines::new(&file).map_err(unreadable)?,
         );
-        let prefix = lines
+        let header = lines
             .next()
-            .and_then(|line| parse_prefix(line.ok_or("the file is empty")?));
-        let prefix = prefix.map_err(|error| format!("{name}, line {}: {error}", lines.number))?;
+            .and_then(|line| parse_header(line.ok_or("the file is empty")?));
+        let (prefix, revision) =
+            header.map_err(|error| format!("{name}, line {}: {error}", lines.number))?;
         Ok(Self {
             name,
             file,
             version,
             prefix,
+            revision,
         })
+    }
+
+    /// The key without the export's prefix.
+    pub fn inner_key<'a>(&self, key: &'a [u8]) -> Result<&'a [u8]> {
+        let outside = || {
+            format!(
+                "the key is outside the export's prefix {}",
+                shell::word(&self.prefix)
+            )
+        };
+        key.strip_prefix(&self.prefix[..]).ok_or_else(outside)
     }
 
     /// Visits each key that `select` returns. An error of `select` or of the file gets the number of the line.
@@ -267,7 +293,7 @@ impl Export {
         let unreadable = |error| format!("cannot read {}: {error}", self.name);
         let check_version = || match version(&self.file).map_err(unreadable)? == self.version {
             true => Ok(()),
-            false => Err(format!("{} has changed during the import", self.name)),
+            false => Err(format!("{} has changed while it was read", self.name)),
         };
         check_version()?;
         let mut lines = Lines::new(&self.file).map_err(unreadable)?;

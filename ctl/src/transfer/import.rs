@@ -1,6 +1,6 @@
 //! `rusdctl import`: checks the whole file, compares it with the cluster, and only then writes.
 
-use super::file::Export;
+use super::file::{Export, repeated_key};
 use crate::cli::{self, Settings};
 use crate::cluster::Cluster;
 use crate::keys::bytes;
@@ -79,20 +79,7 @@ impl Source {
     /// None if the key is skipped.
     fn translate(&self, mut kv: KeyValue) -> Result<Option<KeyValue>> {
         if let Some(to) = &self.to_prefix {
-            let outside = || {
-                format!(
-                    "the key is outside the export's prefix {}",
-                    shell::word(&self.export.prefix)
-                )
-            };
-            kv.key = [
-                to,
-                kv.key
-                    .strip_prefix(&self.export.prefix[..])
-                    .ok_or_else(outside)?,
-            ]
-            .concat()
-            .into();
+            kv.key = [to, self.export.inner_key(&kv.key)?].concat().into();
         }
         if kv.key.is_empty() {
             return Err("the key would be empty".into());
@@ -123,10 +110,7 @@ impl Source {
         if !is_sorted {
             let mut seen = HashSet::new();
             let refuse_duplicate = |kv| match self.translate(kv)? {
-                Some(kv) if !seen.insert(kv.key.clone()) => Err(format!(
-                    "an earlier line has the key {:.1000} too: remove one",
-                    text::key_text(&kv.key)
-                )),
+                Some(kv) if !seen.insert(kv.key.clone()) => Err(repeated_key(&kv.key)),
                 _ => Ok(None),
             };
             self.export.read(refuse_duplicate, &mut |_| Ok(()))?;
