@@ -25,6 +25,7 @@ mod doctor;
 mod enable_auth;
 mod hint;
 mod keys;
+mod leases;
 mod log;
 mod output;
 mod partial_file;

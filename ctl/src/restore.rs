@@ -7,6 +7,7 @@
 
 use crate::client::{Client, Connection, is_in_doubt, is_too_large};
 use crate::cluster::Cluster;
+use crate::leases::{self, ByLease};
 use crate::recovery::kubernetes::{PodRisk, pod_risk};
 use crate::recovery::switch;
 use crate::{Result, scan};
@@ -123,11 +124,17 @@ pub struct Restore<'a> {
     pub detaches: bool,
     /// The most keys of one transaction, which then share a revision.
     pub group_keys: usize,
+    /// The remaining seconds of the source's leases, if each is to be replaced by a new one.
+    pub ttls: Option<&'a ByLease>,
 }
 
 /// Whether a smaller transaction may succeed.
 fn is_over_a_limit(error: &str) -> bool {
     is_too_large(error) || error.contains("too many operations")
+}
+
+fn is_lease_gone(error: &str) -> bool {
+    error.contains("requested lease not found")
 }
 
 /// The two halves of a part of a group, in the order for a stack.
@@ -183,6 +190,7 @@ enum Outcome {
     Changed {
         is_equal: bool,
     },
+    LeaseGone,
     TooLarge,
 }
 
@@ -226,8 +234,9 @@ async fn write_key(
 ) -> Result<Outcome> {
     match client.put_any_if_unchanged(to, put.clone(), revision).await {
         Ok(true) => return Ok(Outcome::Written),
-        Err(error) if !error.contains("requested lease not found") => return Err(error),
-        _ => {}
+        Err(error) if is_lease_gone(&error) => return Ok(Outcome::LeaseGone),
+        Err(error) => return Err(error),
+        Ok(false) => {}
     }
     let read = pb::RangeRequest {
         key: put.key.clone(),
@@ -241,7 +250,7 @@ async fn write_key(
         .map(scan::decode)
         .transpose()?;
     Ok(Outcome::Changed {
-        is_equal: live.is_some_and(|it| it.value == put.value),
+        is_equal: live.is_some_and(|it| it.value == put.value && (put.lease == 0 || it.lease != 0)),
     })
 }
 
@@ -258,7 +267,7 @@ impl Group {
                 [(put, revision)] => write_key(client, to, put, *revision).await,
                 _ => match client.put_all_if_unchanged(to, puts).await {
                     Ok(true) => Ok(Outcome::Written),
-                    Err(error) if !is_over_a_limit(&error) => Err(error),
+                    Err(error) if !is_over_a_limit(&error) && !is_lease_gone(&error) => Err(error),
                     _ => {
                         pending.extend(halves(part));
                         continue;
@@ -280,6 +289,29 @@ impl Group {
     }
 }
 
+/// A lease is granted just before its first key is written, so that the earlier batches use up none of its time.
+fn replace_leases(
+    cluster: &mut Cluster,
+    groups: &mut [Group],
+    ttls: &ByLease,
+    new_ids: &mut ByLease,
+) -> Result<()> {
+    let ids = groups
+        .iter()
+        .flat_map(|it| &it.puts)
+        .map(|(put, _)| put.lease);
+    leases::complete(cluster, new_ids, ids, async |client, to, id| {
+        client
+            .grant_lease(to, *ttls.get(&id).ok_or("its time is unknown")?)
+            .await
+    })
+    .map_err(|error| format!("cannot grant a lease: {error}"))?;
+    for (put, _) in groups.iter_mut().flat_map(|it| &mut it.puts) {
+        put.lease = new_ids.get(&put.lease).copied().unwrap_or(0);
+    }
+    Ok(())
+}
+
 impl<'a> Restore<'a> {
     /// `args` has the flags of [`overwrite_args`].
     pub fn new(args: &ArgMatches, source: &'a dyn Fn(Visitor) -> Result<()>) -> Self {
@@ -290,11 +322,16 @@ impl<'a> Restore<'a> {
             reads_values: args.get_flag("overwrite"),
             detaches: false,
             group_keys: 1,
+            ttls: None,
         }
     }
 
     fn step(&self, saved: &KeyValue, live: Option<&KeyValue>, lease_gone: bool) -> Step {
-        let is_equal = self.reads_values && live.is_some_and(|it| it.value == saved.value);
+        // With new leases, a key that should expire must have a lease, and any other key must have none.
+        let ends_alike =
+            |it: &KeyValue| self.ttls.is_none() || (it.lease == 0) == (saved.lease == 0);
+        let is_equal =
+            self.reads_values && live.is_some_and(|it| it.value == saved.value && ends_alike(it));
         let action = match live {
             Some(_) if !self.overwrites || is_equal => Action::SkipExists,
             _ if lease_gone && !self.detaches => Action::SkipLeaseGone,
@@ -383,9 +420,9 @@ impl<'a> Restore<'a> {
             }
             cluster.show_progress("compared", steps.len());
             let planned = cluster.retry(async |client, to| {
-                for kv in batch.iter().flatten() {
+                for kv in batch.iter().flatten().filter(|_| self.ttls.is_none()) {
                     if let Entry::Vacant(unknown) = leases.entry(kv.lease) {
-                        unknown.insert(client.lease_exists(to, kv.lease).await?);
+                        unknown.insert(client.lease_ttl(to, kv.lease).await?.is_some());
                     }
                 }
                 let groups = batch.iter();
@@ -403,6 +440,7 @@ impl<'a> Restore<'a> {
         cluster.start_phase();
         let (mut steps, mut too_large) = (steps.iter_mut(), Vec::new());
         let (mut written, mut unknown, mut last_written) = (0, 0, None);
+        let mut new_ids = ByLease::new();
         let result = self.in_batches(|batch| {
             // After a failure, only an endpoint that has the earlier writes may continue.
             if let Some(key) = last_written.take() {
@@ -429,6 +467,9 @@ impl<'a> Restore<'a> {
                 }
                 groups.push(group);
             }
+            if let Some(ttls) = self.ttls {
+                replace_leases(cluster, &mut groups, ttls, &mut new_ids)?;
+            }
             let result = cluster.retry(async |client, to| {
                 let results = join_all(groups.iter_mut().map(|it| it.write(client, to))).await;
                 results.into_iter().collect::<Result<()>>()
@@ -444,6 +485,10 @@ impl<'a> Restore<'a> {
                     Outcome::Changed { is_equal } => {
                         (step.action, step.is_equal) = (Action::SkipChanged, is_equal)
                     }
+                    Outcome::LeaseGone if self.ttls.is_some() => {
+                        step.action = Action::SkipLeaseGone
+                    }
+                    Outcome::LeaseGone => step.action = Action::SkipChanged,
                     Outcome::TooLarge => too_large.push(key_name(kv)),
                 }
             }

@@ -307,9 +307,23 @@ impl Client {
         ))
     }
 
-    pub async fn lease_exists(&self, to: &Connection, id: i64) -> Result<bool> {
-        let request = self.request(pb::LeaseTimeToLiveRequest { id, keys: false });
-        let mut client = LeaseClient::new(to.channel.clone());
-        Ok(self.call(client.lease_time_to_live(request)).await?.ttl >= 0)
+    /// The whole seconds that remain. None if the lease is gone.
+    pub async fn lease_ttl(&self, to: &Connection, id: i64) -> Result<Option<i64>> {
+        let ask = async || {
+            let request = self.request(pb::LeaseTimeToLiveRequest { id, keys: false });
+            self.call(LeaseClient::new(to.channel.clone()).lease_time_to_live(request))
+                .await
+        };
+        Ok(Some(within_rate_limit(ask).await?.ttl).filter(|ttl| *ttl >= 0))
+    }
+
+    /// Returns the ID that the member has chosen.
+    pub async fn grant_lease(&self, to: &Connection, ttl: i64) -> Result<i64> {
+        let grant = async || {
+            let request = self.request(pb::LeaseGrantRequest { id: 0, ttl });
+            self.call(LeaseClient::new(to.channel.clone()).lease_grant(request))
+                .await
+        };
+        Ok(within_rate_limit(grant).await?.id)
     }
 }

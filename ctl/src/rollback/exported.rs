@@ -72,17 +72,17 @@ impl Exported {
     /// Checks the whole file, and then visits its keys in order.
     pub fn read(&self, visit: Visitor) -> Result<()> {
         let (mut last, mut is_sorted) = (Bytes::new(), true);
-        self.export.read(|kv| self.translate(kv), &mut |kv| {
+        self.export.read(|kv, _| self.translate(kv), &mut |kv| {
             is_sorted &= last < kv.key;
             last = kv.key;
             Ok(())
         })?;
         if is_sorted {
-            return self.export.read(|kv| self.translate(kv), visit);
+            return self.export.read(|kv, _| self.translate(kv), visit);
         }
         // Only an edited file needs memory for its keys and values.
         let mut sorted = BTreeMap::new();
-        let keep = |kv| match self
+        let keep = |kv, _| match self
             .translate(kv)?
             .and_then(|it| sorted.insert(it.key.clone(), it))
         {

@@ -1,6 +1,7 @@
 //! `rusdctl export`.
 
 use super::file;
+use super::key_lines::KeyLines;
 use crate::Result;
 use crate::cli::Settings;
 use crate::cluster::Cluster;
@@ -47,12 +48,13 @@ pub fn run(args: &ArgMatches) -> Result<()> {
     let mut listing = Listing::start(cluster, scan::of_prefix(&prefix, number(args, "rev")))?;
     let (mut out, mut exported, mut leased) = (Output::new(), 0, 0);
     file::write_header(&mut out.buffer, &prefix, listing.revision);
+    let mut lines = KeyLines::default();
     while let Some(kv) = listing.next(cluster)? {
         if kv.lease != 0 && !includes_leased {
             leased += 1;
             continue;
         }
-        file::write_key(&mut out.buffer, &kv);
+        lines.add(cluster, &mut out.buffer, kv)?;
         exported += 1;
         if out.buffer.len() >= BUFFER_BYTES {
             flush(&mut out)?;
@@ -61,6 +63,7 @@ pub fn run(args: &ArgMatches) -> Result<()> {
             }
         }
     }
+    lines.finish(cluster, &mut out.buffer)?;
     file::write_end(&mut out.buffer);
     flush(&mut out)?;
     target.map_or(Ok(()), PartialFile::finish)?;

@@ -16,6 +16,8 @@ const FORMAT: &str = "rusd-export-1";
 /// Far above any sensible `--max-request-bytes`.
 const LINE_BYTES_MAX: u64 = 256 << 20;
 const READ_BYTES: usize = 256 << 10;
+/// The longest lease that a member grants.
+const TTL_S_MAX: i64 = 9_000_000_000;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -35,6 +37,7 @@ struct Line {
     value: Option<String>,
     value_base64: Option<String>,
     lease: Option<String>,
+    ttl: Option<i64>,
     #[serde(default)]
     end: bool,
 }
@@ -64,13 +67,16 @@ pub fn write_header(out: &mut Vec<u8>, prefix: &[u8], revision: i64) {
     out.extend_from_slice(format!(",\"revision\":{revision}}}\n").as_bytes());
 }
 
-pub fn write_key(out: &mut Vec<u8>, kv: &KeyValue) {
+pub fn write_key(out: &mut Vec<u8>, kv: &KeyValue, ttl: Option<i64>) {
     out.push(b'{');
     write_field(out, "key", &kv.key);
     out.push(b',');
     write_field(out, "value", &kv.value);
     if kv.lease != 0 {
         out.extend_from_slice(format!(",\"lease\":\"{:x}\"", kv.lease).as_bytes());
+    }
+    if let Some(ttl) = ttl {
+        out.extend_from_slice(format!(",\"ttl\":{ttl}").as_bytes());
     }
     out.extend_from_slice(b"}\n");
 }
@@ -111,8 +117,8 @@ fn parse<T: for<'a> Deserialize<'a>>(line: &[u8]) -> Result<T> {
     })
 }
 
-/// None for the end line.
-fn parse_key(line: &[u8]) -> Result<Option<KeyValue>> {
+/// A key, and the seconds that remained of its lease. None for the end line.
+fn parse_key(line: &[u8]) -> Result<Option<(KeyValue, Option<i64>)>> {
     let line: Line = parse(line)?;
     if line.end && line.key.is_none() && line.key_base64.is_none() {
         return Ok(None);
@@ -120,12 +126,21 @@ fn parse_key(line: &[u8]) -> Result<Option<KeyValue>> {
     let lease = line.lease.map(|it| {
         u64::from_str_radix(&it, 16).map_err(|_| "the lease is not a hexadecimal number")
     });
-    Ok(Some(KeyValue {
+    let kv = KeyValue {
         key: field("key", line.key, line.key_base64)?,
         value: field("value", line.value, line.value_base64)?,
         lease: lease.transpose()?.unwrap_or(0).cast_signed(),
         ..KeyValue::default()
-    }))
+    };
+    match line.ttl {
+        Some(_) if kv.lease == 0 => {
+            Err("\"ttl\" needs a \"lease\": add one, such as \"lease\":\"1\"".into())
+        }
+        Some(ttl) if !(0..=TTL_S_MAX).contains(&ttl) => Err(format!(
+            "the ttl {ttl} is not between 0 and {TTL_S_MAX} seconds"
+        )),
+        ttl => Ok(Some((kv, ttl))),
+    }
 }
 
 /// The prefix and the revision.
@@ -284,10 +299,10 @@ impl Export {
         key.strip_prefix(&self.prefix[..]).ok_or_else(outside)
     }
 
-    /// Visits each key that `select` returns. An error of `select` or of the file gets the number of the line.
+    /// Visits each key that `select` returns. `select` also gets the key's `ttl`. An error of `select` or of the file gets the number of the line.
     pub fn read(
         &self,
-        mut select: impl FnMut(KeyValue) -> Result<Option<KeyValue>>,
+        mut select: impl FnMut(KeyValue, Option<i64>) -> Result<Option<KeyValue>>,
         visit: Visitor,
     ) -> Result<()> {
         let unreadable = |error| format!("cannot read {}: {error}", self.name);
@@ -303,7 +318,7 @@ impl Export {
                 .next()?
                 .ok_or("the end line is missing, so the file is truncated: export it again")?;
             match parse_key(line)? {
-                Some(kv) => match select(kv)? {
+                Some((kv, ttl)) => match select(kv, ttl)? {
                     None => {}
                     selected => return Ok(selected),
                 },

@@ -4,6 +4,7 @@ use super::file::{Export, repeated_key};
 use crate::cli::{self, Settings};
 use crate::cluster::Cluster;
 use crate::keys::bytes;
+use crate::leases::ByLease;
 use crate::output::Output;
 use crate::recovery::{flag, kubernetes, switch};
 use crate::restore::{self, Action, Restore, Step, Visitor};
@@ -35,6 +36,8 @@ pub fn command() -> Command {
             flag("to-prefix", "PREFIX", "Replace the export's prefix with this").value_parser(value_parser!(OsString)),
             switch("allow-no-slash", "Accept a --to-prefix that drops or adds a trailing slash").requires("to-prefix"),
             switch("include-leased", "Also write the keys that had a lease. They get none, and never expire"),
+            switch("expiring", "Also write the keys that had a lease. They get new leases, with the time that remained")
+                .conflicts_with("include-leased"),
             switch("dry-run", "Print the plan and change nothing"),
         ])
         .args(restore::overwrite_args())
@@ -45,12 +48,17 @@ struct Source {
     export: Export,
     to_prefix: Option<Bytes>,
     includes_leased: bool,
+    is_expiring: bool,
 }
 
 /// What the check of a file has found.
 #[derive(Default)]
 struct Survey {
+    /// The keys that are skipped for their lease.
     leased: usize,
+    /// The keys that are to have a lease, and the remaining seconds of those leases.
+    expiring: usize,
+    ttls: ByLease,
     has_kubernetes_objects: bool,
 }
 
@@ -73,30 +81,47 @@ impl Source {
             export,
             to_prefix,
             includes_leased: args.get_flag("include-leased"),
+            is_expiring: args.get_flag("expiring"),
         })
     }
 
     /// None if the key is skipped.
-    fn translate(&self, mut kv: KeyValue) -> Result<Option<KeyValue>> {
+    fn translate(&self, mut kv: KeyValue, ttl: Option<i64>) -> Result<Option<KeyValue>> {
         if let Some(to) = &self.to_prefix {
             kv.key = [to, self.export.inner_key(&kv.key)?].concat().into();
         }
         if kv.key.is_empty() {
             return Err("the key would be empty".into());
         }
+        if self.is_expiring && kv.lease != 0 {
+            let ttl = ttl.ok_or(
+                "the key has a lease but no \"ttl\": export it again with this version of rusdctl",
+            )?;
+            return Ok((ttl > 0).then_some(kv));
+        }
         // In another cluster, the lease's ID could be that of an unrelated lease.
         Ok((std::mem::take(&mut kv.lease) == 0 || self.includes_leased).then_some(kv))
     }
 
     fn read(&self, visit: Visitor) -> Result<()> {
-        self.export.read(|kv| self.translate(kv), visit)
+        self.export.read(|kv, ttl| self.translate(kv, ttl), visit)
     }
 
     fn check(&self) -> Result<Survey> {
         let (mut survey, mut last, mut is_sorted) = (Survey::default(), Bytes::new(), true);
-        let examine = |kv| {
-            match self.translate(kv)? {
+        let examine = |kv, ttl| {
+            match self.translate(kv, ttl)? {
                 Some(kv) => {
+                    if let Some(ttl) = ttl.filter(|_| self.is_expiring) {
+                        survey.expiring += 1;
+                        if let Some(other) =
+                            survey.ttls.insert(kv.lease, ttl).filter(|it| *it != ttl)
+                        {
+                            return Err(format!(
+                                "an earlier line gives this lease the ttl {other}: make both equal"
+                            ));
+                        }
+                    }
                     survey.has_kubernetes_objects |= kubernetes::is_object(&kv.key, &kv.value);
                     is_sorted &= last < kv.key;
                     last = kv.key;
@@ -109,7 +134,7 @@ impl Source {
         // Only an edited file needs memory for its keys.
         if !is_sorted {
             let mut seen = HashSet::new();
-            let refuse_duplicate = |kv| match self.translate(kv)? {
+            let refuse_duplicate = |kv, ttl| match self.translate(kv, ttl)? {
                 Some(kv) if !seen.insert(kv.key.clone()) => Err(repeated_key(&kv.key)),
                 _ => Ok(None),
             };
@@ -127,11 +152,15 @@ struct Report {
     equal: usize,
     /// The keys that keep another value.
     differing: usize,
+    /// The keys that are skipped for their lease. With `--expiring`, that lease has expired.
     leased: usize,
+    /// With `--expiring`: the keys of the file whose lease had time left.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expiring: Option<usize>,
 }
 
 fn differs(step: &Step) -> bool {
-    !step.writes() && !step.is_equal
+    !step.writes() && !step.is_equal && step.action != Action::SkipLeaseGone
 }
 
 impl Report {
@@ -153,16 +182,27 @@ impl Report {
         text += &format!(", {equal} equal, {differing} skipped with another value.\n");
         let has = |action| steps.iter().any(|it| differs(it) && it.action == action);
         if has(Action::SkipExists) {
-            text += "--overwrite replaces the values that exist.\n";
+            text += match self.expiring {
+                Some(_) => {
+                    "--overwrite replaces the values that exist, and adds or removes their leases.\n"
+                }
+                None => "--overwrite replaces the values that exist.\n",
+            };
         }
         if has(Action::SkipChanged) {
             text += "Another client has written keys meanwhile. Repeat the command to compare them again.\n";
         }
-        if *leased > 0 {
-            text += &format!(
-                "Skipped {leased} keys that had a lease. --include-leased writes them without one.\n"
-            );
-        }
+        text += &match (self.expiring, leased) {
+            (None, 0) => String::new(),
+            (None, _) => format!(
+                "Skipped {leased} keys that had a lease. --expiring gives them new leases, and --include-leased \
+                 writes them without one.\n"
+            ),
+            (Some(0), 0) => "No key in the file has a lease. `rusdctl export` omits such keys without --include-leased.\n".into(),
+            (Some(expiring), _) => format!(
+                "The file has {expiring} keys that expire. Skipped {leased} keys whose lease has expired.\n"
+            ),
+        };
         text + &restore::pod_advice(steps)
     }
 }
@@ -193,6 +233,7 @@ pub fn run(args: &ArgMatches) -> Result<ExitCode> {
     let read = |visit: Visitor| source.read(visit);
     let mut restore = Restore::new(args, &read);
     restore.reads_values = true;
+    restore.ttls = source.is_expiring.then_some(&survey.ttls);
     // Kubernetes resumes a watch after the last revision that it has seen, and would miss that one's other keys.
     if !survey.has_kubernetes_objects {
         restore.group_keys = restore::GROUP_KEYS_MAX;
@@ -209,7 +250,8 @@ pub fn run(args: &ArgMatches) -> Result<ExitCode> {
         overwritten: count(|it| it.action == Action::Overwrite),
         equal: count(|it| it.is_equal),
         differing: count(differs),
-        leased: survey.leased,
+        leased: survey.leased + count(|it| it.action == Action::SkipLeaseGone),
+        expiring: source.is_expiring.then_some(survey.expiring),
     };
     let mut out = Output::new();
     if !settings.json && (dry_run || report.differing > 0) {

@@ -335,7 +335,7 @@ func TestRollbackRefusesWhileAnAPIServerRuns(t *testing.T) {
 }
 
 func TestRollbackReadsPlanFormat1(t *testing.T) {
-	for _, release := range []string{"rollback-1", "0212d35a", "da81d51c", "2.0.0"} {
+	for _, release := range []string{"rollback-1", "0212d35a", "da81d51c", "2.0.0", "export-1"} {
 		t.Run(release, func(t *testing.T) { finishAndUndoPlanOf(t, release) })
 	}
 }
