@@ -99,7 +99,12 @@ test("an expired token asks for the password, and the open edit is then saved", 
     await page.route("**/v3/auth/authenticate", async (route) =>
       route.fulfill({ response: await route.fetch(), json: { token } }),
     );
-    await page.route("**/v3/kv/txn", expire, { times: 1 });
+    await page.route("**/v3/kv/txn", expire, { times: 2 });
+    await click(page, "Save");
+    await see(page, "Your login has expired");
+    // A sign-out would lose the text.
+    await page.keyboard.press("Escape");
+    await see(page.getByRole("dialog"), "The login is no longer valid.");
     await click(page, "Save");
     await see(page, "Your login has expired");
     await page.getByLabel("Password").fill(passwordOf("root"));

@@ -143,6 +143,8 @@ test("an edit that conflicts shows the other change, and overwrites only when to
     await see(page, "Conflict: the key already exists.");
     await page.keyboard.press("Enter");
     await page.keyboard.press("Escape");
+    await click(page, "Discard");
+    await page.locator("dialog").first().waitFor({ state: "detached" });
     assert.equal(await stored("/edit"), "mine");
     await click(page, "Delete");
     await client.put("/edit", "newer");

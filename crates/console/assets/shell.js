@@ -9,6 +9,7 @@ import { clock } from "./lib/format.js";
 import { successive } from "./lib/poll.js";
 import { href, parse } from "./lib/route.js";
 import { badge, button, iconButton, linkButton, pageHeader, sentence } from "./parts/controls.js";
+import { askToDiscard, idleEdits } from "./parts/dialog.js";
 import { icon } from "./parts/icons.js";
 import { empty, explain, failure, loading, notice } from "./parts/states.js";
 import { view as overview } from "./views/overview/view.js";
@@ -17,7 +18,8 @@ import { view as overview } from "./views/overview/view.js";
 /**
  * @typedef {object} Page
  * @property {(HTMLElement | false)[]} content
- * @property {(params: Params) => void} [update] Follows a new URL of the same view. Without it, the view starts anew.
+ * @property {(params: Params, isStale: boolean) => void} [update] Follows a new URL of the same view, or reads its data
+ *   again. Without it, the view starts anew.
  */
 /** @typedef {(params: Params, signal: AbortSignal, login: AbortSignal) => Page} View A sign-out aborts `login`. */
 /**
@@ -123,10 +125,15 @@ export function shell(signal, signOut) {
   // The overview says it in its verdict.
   const drawOutage = () => fill(outage, shown?.name !== "overview" && contactNotice());
 
+  let isStale = false;
+  let isAsking = false;
+
   /** @param {boolean} isFirst */
   function route(isFirst) {
+    const wasStale = isStale;
+    isStale = false;
     const { view: name, params } = parse(location.hash);
-    if (shown?.name === name && shown.page.update) return shown.page.update(params);
+    if (shown?.name === name && shown.page.update) return shown.page.update(params, wasStale);
     const view = VIEWS.find((candidate) => candidate.name === name);
     const left = nextSignal();
     const page =
@@ -143,7 +150,29 @@ export function shell(signal, signOut) {
     if (!isFirst) focusHeading();
   }
 
-  addEventListener("hashchange", () => route(false), { signal });
+  /** @param {HashChangeEvent} event */
+  async function navigate({ oldURL }) {
+    if (isAsking) return;
+    const edited = idleEdits();
+    isAsking = edited.length > 0;
+    const mayLeave = !isAsking || (await askToDiscard(signal, edited));
+    isAsking = false;
+    // Back cannot be canceled, so this adds the entry again.
+    if (!mayLeave) history.pushState(null, "", oldURL);
+    else if (!signal.aborted) route(false);
+  }
+
+  /** A dialog belongs to the view as it is, and would close with it. */
+  const refresh = () => isStale && !isAsking && !document.querySelector("dialog[open]") && route(false);
+
+  function onStale() {
+    isStale = true;
+    refresh();
+  }
+
+  addEventListener("hashchange", navigate, { signal });
+  addEventListener("stale", onStale, { signal });
+  addEventListener("close", refresh, { signal, capture: true });
   addEventListener("keydown", focusSearch, { signal });
   keepContact(signal);
   onContactChange(signal, drawOutage);

@@ -52,6 +52,22 @@ export function fill(parent, ...children) {
 }
 
 /**
+ * Returns a function to call after a change. If the focus was lost by then, it goes to the nearest ancestor of the
+ * focused element that remains, so that the keyboard continues from there.
+ */
+export function rememberFocus() {
+  /** @type {HTMLElement[]} */
+  const path = [];
+  for (let at = document.activeElement; at instanceof HTMLElement; at = at.parentElement) path.push(at);
+  return () => {
+    const nearest = path.find((element) => element.isConnected);
+    if (document.activeElement !== document.body || !nearest || nearest === document.body) return;
+    if (nearest.tabIndex < 0) nearest.tabIndex = -1;
+    nearest.focus({ preventScroll: true });
+  };
+}
+
+/**
  * Changes the children in place to equal newly built ones, so that a refresh keeps the focus and the selection.
  * Of the event handlers, only `onclick` is carried over.
  * @param {Element} parent

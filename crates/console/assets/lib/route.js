@@ -35,6 +35,9 @@ export function go(view, params) {
   else location.hash = target;
 }
 
+/** Has the shown view read its data again, as soon as no dialog is open. */
+export const markStale = () => dispatchEvent(new Event("stale"));
+
 /**
  * Changes the URL for a change that the view has already made.
  * @type {(view: string, params?: Params) => void}

@@ -6,7 +6,7 @@ import { label } from "../lib/bytes.js";
 import { fill, h, patch } from "../lib/dom.js";
 import { poll } from "../lib/poll.js";
 import { field, input } from "../parts/controls.js";
-import { openDialog } from "../parts/dialog.js";
+import { hasEdits, openDialog } from "../parts/dialog.js";
 import { errorNotice, notice } from "../parts/states.js";
 
 /** @import { Child } from "../lib/dom.js" */
@@ -111,7 +111,8 @@ export function sessionPage(start, error) {
 }
 
 /**
- * Asks for the password over the open view, which keeps its state. Signs out if the user declines.
+ * Asks for the password over the open view, which keeps its state. Signs out if the user declines, unless that would
+ * lose the text of another dialog.
  * @type {(signal: AbortSignal, signOut: () => void) => Promise<void>}
  */
 export function renewLogin(signal, signOut) {
@@ -120,8 +121,8 @@ export function renewLogin(signal, signOut) {
     let isRenewed = false;
     const finish = () => {
       if (isRenewed) return resolve();
-      signOut();
-      reject(new Error("You are signed out."));
+      if (!hasEdits()) signOut();
+      reject(new ApiError({ code: Code.unauthenticated, message: "the login was canceled" }));
     };
     if (!credentials.token) return finish();
     const password = passwordInput();
@@ -132,12 +133,12 @@ export function renewLogin(signal, signOut) {
       field("User name", name),
       field("Password", password),
     ];
-    const { submit } = openDialog({ title: "Your login has expired", verb: "Sign in", signal }, body, ({ say }) =>
+    const { closed } = openDialog({ title: "Your login has expired", verb: "Sign in", signal }, body, ({ say }) =>
       logIn(identity.user, password.value).then(
         () => (isRenewed = true),
         (error) => (say(refusal(error)), false),
       ),
     );
-    submit.closest("dialog")?.addEventListener("close", finish);
+    closed.then(finish);
   });
 }

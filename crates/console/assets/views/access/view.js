@@ -3,10 +3,11 @@
 import { call, mapCalls } from "../../client/http.js";
 import { identity } from "../../client/identity.js";
 import { shortKey, showName } from "../../lib/bytes.js";
-import { h } from "../../lib/dom.js";
+import { h, patch, rememberFocus } from "../../lib/dom.js";
+import { successive } from "../../lib/poll.js";
 import { AFTER_ALL, fromRequest, prefixOf } from "../../lib/spans.js";
 import { badge, button, card, iconButton, muted, pageHeader } from "../../parts/controls.js";
-import { empty, load, notice } from "../../parts/states.js";
+import { empty, failure, loading, notice } from "../../parts/states.js";
 import { table } from "../../parts/table.js";
 import { accessForms } from "./forms.js";
 
@@ -119,8 +120,11 @@ function authNotice() {
   );
 }
 
-/** @param {AbortSignal} signal */
-async function read(signal) {
+/**
+ * @param {AbortSignal} signal Of this read.
+ * @param {AbortSignal} viewSignal A dialog outlasts the read that has drawn its button.
+ */
+async function read(signal, viewSignal) {
   const { isRoot, user, config } = identity;
   if (!isRoot && !user)
     return empty("lock", "This needs the root role.", "Use the certificate of a user with that role.");
@@ -136,17 +140,38 @@ async function read(signal) {
     name,
     permissions: (await call("auth/role/get", { role: name }, signal)).perm ?? [],
   }));
-  const forms = isRoot && !config.read_only ? accessForms(signal) : null;
+  const forms = isRoot && !config.read_only ? accessForms(viewSignal) : null;
   return [identity.authEnabled === false && authNotice(), usersCard(users, roleNames, forms), rolesCard(roles, forms)];
+}
+
+/**
+ * Redraws the lists in place. A button keeps the focus, even if its row has moved.
+ * @type {(body: HTMLElement, content: import("../../lib/dom.js").Child) => void}
+ */
+function redraw(body, content) {
+  const name = body.contains(document.activeElement) && document.activeElement?.ariaLabel;
+  const restoreFocus = rememberFocus();
+  patch(body, content);
+  [...body.querySelectorAll("button")].find(({ ariaLabel }) => ariaLabel === name)?.focus({ preventScroll: true });
+  restoreFocus();
 }
 
 /** @type {import("../../shell.js").View} */
 export function view(_, signal) {
+  const body = h("div", { class: "stack access" }, loading());
+  const progress = h("span", { class: "muted", role: "status" });
+  const nextSignal = successive(signal);
+
+  async function update() {
+    const current = nextSignal();
+    progress.textContent = "Reading…";
+    const content = await read(current, signal).catch((error) => failure(error, update));
+    if (current.aborted) return;
+    progress.textContent = "";
+    redraw(body, content);
+  }
+
+  update();
   const description = identity.isRoot ? "Who may read and write which keys." : "Your roles. Only root sees the others.";
-  return {
-    content: [
-      pageHeader("Users and roles", description),
-      load(h("div", { class: "stack access" }), signal, () => read(signal)),
-    ],
-  };
+  return { content: [pageHeader("Users and roles", description, progress), body], update };
 }

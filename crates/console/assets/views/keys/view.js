@@ -41,13 +41,13 @@ export function view(initial, signal) {
     go("keys", { q: params.q, ...target });
   }
 
-  /** @param {Params} next */
-  function update(next) {
+  /** @type {(next: Params, mustRead?: boolean) => void} */
+  function update(next, mustRead = false) {
     params = next;
     const { q = "", key, prefix } = params;
     search.value = showKey(q);
     const path = key || prefix;
-    tree.show(q, path ? { path, isFolder: !key } : undefined, isStale);
+    tree.show(q, path ? { path, isFolder: !key } : undefined, isStale || mustRead);
     isStale = false;
     /** @type {Pane} */
     const pane = { params, signal: nextSignal(), changed, link: (target) => href("keys", { q: params.q, ...target }) };
