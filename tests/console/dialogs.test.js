@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { assertAccessible, click, launch, row, see, treeItem, visit, withPage } from "./support/browser.js";
-import { startCluster, until } from "./support/servers.js";
+import { prefixRange, startCluster, until } from "./support/servers.js";
 
 let browser, cluster, client;
 before(async () => {
@@ -116,5 +116,29 @@ test("a save keeps the focus and the place in a long list", async () => {
     await click(dialog, "Save");
     await see(value(page), "new");
     await until("the focus", async () => (await focused(page)) === "Selection");
+  });
+});
+
+test("a grant says which permission it replaces, also one that the page has not seen", async () => {
+  await client.addRole("app", [["READ", "/app/"]]);
+  const held = async () => (await client.call("auth/role/get", { role: "app" })).perm.map((it) => it.permType);
+  await at("#/access", async (page) => {
+    const dialog = page.getByRole("dialog");
+    await click(page, "Grant a permission to app");
+    await dialog.getByLabel("Key or prefix").fill("/app/");
+    await dialog.getByLabel("Access").selectOption("WRITE");
+    await see(dialog, /This replaces “Read” on these keys with “Write”\..*choose “Read and write”/);
+    await dialog.getByLabel("Applies to").selectOption("Only this key");
+    assert.equal(await dialog.getByText("This replaces").count(), 0);
+    await dialog.getByLabel("Applies to").selectOption("prefix");
+
+    await client.call("auth/role/grant", { name: "app", perm: { permType: "READWRITE", ...prefixRange("/app/") } });
+    await click(dialog, "Grant");
+    await see(dialog, "Conflict: the role was changed meanwhile.");
+    await see(dialog, "This replaces “Read, write” on these keys with “Write”.");
+    assert.deepEqual(await held(), ["READWRITE"]);
+    await click(dialog, "Grant");
+    await closed(page);
+    assert.deepEqual(await held(), ["WRITE"]);
   });
 });

@@ -1,17 +1,40 @@
 // The dialogs that change users and roles.
 
-import { write } from "../../client/http.js";
+import { call, write } from "../../client/http.js";
 import { parseKey, showName, toBase64 } from "../../lib/bytes.js";
-import { h } from "../../lib/dom.js";
+import { h, patch } from "../../lib/dom.js";
 import { go } from "../../lib/route.js";
 import { prefixSpan, toRequest } from "../../lib/spans.js";
 import { field, input } from "../../parts/controls.js";
 import { openDialog } from "../../parts/dialog.js";
-import { toast } from "../../parts/states.js";
+import { notice, toast } from "../../parts/states.js";
 
 /** @import { Permission } from "../../client/types.js" */
 /** @import { Child } from "../../lib/dom.js" */
 /** @typedef {`auth/${"user" | "role"}/${"add" | "delete" | "grant" | "revoke"}`} Path */
+
+export const ACCESS = { READ: "Read", WRITE: "Write", READWRITE: "Read, write" };
+
+/**
+ * The access that a grant would replace with another. Like etcd, rusd looks only at the first permission that begins
+ * at the same key, and replaces it if it also has the same end.
+ * @type {(held: Permission[], wanted: Permission) => keyof typeof ACCESS | undefined}
+ */
+function replacedBy(held, wanted) {
+  const first = held.find(({ key }) => key === wanted.key);
+  if (!first || first.range_end !== wanted.range_end) return undefined;
+  const { permType = "READ" } = first;
+  return permType === wanted.permType ? undefined : permType;
+}
+
+/** @type {(held: Permission[], wanted: Permission) => HTMLElement | undefined} */
+function replacementNotice(held, wanted) {
+  const [old, { permType = "READ" }] = [replacedBy(held, wanted), wanted];
+  if (!old) return undefined;
+  const title = `This replaces “${ACCESS[old]}” on these keys with “${ACCESS[permType]}”.`;
+  if (permType === "READWRITE") return notice("info", title);
+  return notice("warning", title, "To allow both, choose “Read and write”.");
+}
 
 /** @param {[value: string, text: string][]} choices */
 const select = (choices) =>
@@ -26,14 +49,17 @@ const nameInput = () => input({ required: true, pattern: ".*\\S.*", title: "A na
 
 /** @param {AbortSignal} signal */
 export function accessForms(signal) {
+  /** @type {(path: Path, request: object) => Promise<boolean>} */
+  async function save(path, request) {
+    await write(path, request);
+    toast("Saved.");
+    if (!signal.aborted) go("access");
+    return true;
+  }
+
   /** @type {(title: string, verb: string, body: Child, path: Path, request: () => object) => void} */
   function ask(title, verb, body, path, request) {
-    openDialog({ title, verb, signal, danger: /delete|revoke/.test(path) }, body, async () => {
-      await write(path, request());
-      toast("Saved.");
-      if (!signal.aborted) go("access");
-      return true;
-    });
+    openDialog({ title, verb, signal, danger: /delete|revoke/.test(path) }, body, () => save(path, request()));
   }
 
   /** @type {(title: string, verb: string, effect: string, path: Path, request: object) => void} */
@@ -56,8 +82,8 @@ export function accessForms(signal) {
       const request = () => ({ user, role: role.value });
       ask(`Grant a role to ${showName(user)}`, "Grant", field("Role", role), "auth/user/grant", request);
     },
-    /** @param {string} name */
-    grantPermission(name) {
+    /** @type {(name: string, held: Permission[]) => void} */
+    grantPermission(name, held) {
       const key = input({ class: "mono", required: true });
       const scope = select([
         ["prefix", "Every key with this prefix"],
@@ -70,11 +96,26 @@ export function accessForms(signal) {
         ["READWRITE", "Read and write"],
         ["WRITE", "Write"],
       ]);
-      const body = [field("Key or prefix", key), field("Applies to", scope), field("Access", type)];
-      ask(`Grant a permission to ${showName(name)}`, "Grant", body, "auth/role/grant", () => {
+      const wanted = () => {
         const path = scope.value === "all" ? "" : parseKey(key.value);
         const range = scope.value === "key" ? { key: toBase64(path) } : toRequest(prefixSpan(path));
-        return { name, perm: { permType: type.value, ...range } };
+        return /** @type {Permission} */ ({ permType: type.value, ...range });
+      };
+      const effect = h("div", { class: "stack", tabindex: -1 });
+      // An empty prefix would mean all keys.
+      const explain = () => patch(effect, (key.value || scope.value === "all") && replacementNotice(held, wanted()));
+      key.oninput = scope.oninput = type.oninput = explain;
+      const body = [field("Key or prefix", key), field("Applies to", scope), field("Access", type), effect];
+      openDialog({ title: `Grant a permission to ${showName(name)}`, verb: "Grant", signal }, body, async ({ say }) => {
+        const perm = wanted();
+        const announced = replacedBy(held, perm);
+        held = (await call("auth/role/get", { role: name }, signal)).perm ?? [];
+        const replaced = replacedBy(held, perm);
+        if (!replaced || replaced === announced) return save("auth/role/grant", { name, perm });
+        explain();
+        effect.focus();
+        say(notice("blocker", "Conflict: the role was changed meanwhile.", "Nothing was granted."));
+        return false;
       });
     },
     /** @type {(name: string, role: string) => void} */

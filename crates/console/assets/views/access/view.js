@@ -9,14 +9,12 @@ import { AFTER_ALL, fromRequest, prefixOf } from "../../lib/spans.js";
 import { badge, button, card, iconButton, muted, pageHeader } from "../../parts/controls.js";
 import { empty, failure, loading, notice } from "../../parts/states.js";
 import { table } from "../../parts/table.js";
-import { accessForms } from "./forms.js";
+import { ACCESS, accessForms } from "./forms.js";
 
 /** @import { Permission } from "../../client/types.js" */
 /** @typedef {ReturnType<typeof accessForms> | null} Forms Null if the user may change nothing. */
 /** @typedef {{name: string, roles: string[]}} User */
 /** @typedef {{name: string, permissions: Permission[]}} Role */
-
-const ACCESS = { READ: "Read", WRITE: "Write", READWRITE: "Read, write" };
 
 /**
  * The keys of a permission, and their kind.
@@ -95,9 +93,9 @@ function rolesCard(roles, forms) {
   ];
   if (forms) {
     /** @param {Role} role */
-    const actions = ({ name }) => [
+    const actions = ({ name, permissions }) => [
       name !== "root" &&
-        iconButton("plus", `Grant a permission to ${showName(name)}`, () => forms.grantPermission(name)),
+        iconButton("plus", `Grant a permission to ${showName(name)}`, () => forms.grantPermission(name, permissions)),
       iconButton("trash", `Delete role ${showName(name)}`, () => forms.deleteRole(name)),
     ];
     columns.push(["Actions", actions, "number"]);
