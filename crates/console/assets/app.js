@@ -1,12 +1,16 @@
 // Starts the console: reads the server's settings, gets a session and a login if they are needed, and opens the shell.
 
-import { callOnce, credentials, unreachable } from "./client/http.js";
-import { identity, loadOperator } from "./client/identity.js";
+import { keepIdentity } from "./client/contact.js";
+import { callOnce, credentials } from "./client/http.js";
+import { identity, loadIdentity } from "./client/identity.js";
 import { fill } from "./lib/dom.js";
 import { successive } from "./lib/poll.js";
-import { failure } from "./parts/states.js";
+import { hasEdits } from "./parts/dialog.js";
+import { failure, notice } from "./parts/states.js";
 import { shell } from "./shell.js";
 import { endLogin, gate, loginPage, renewLogin, sessionPage } from "./views/login.js";
+
+const FIRST_ANSWER_MS = 3000;
 
 const root = document.getElementById("app") ?? document.body;
 const nextSignal = successive(new AbortController().signal);
@@ -23,7 +27,8 @@ async function signOut() {
   const signal = nextSignal();
   if (token) showGate(gate("Signing out"));
   const warning = token ? await endLogin(token) : undefined;
-  if (!signal.aborted) showGate(loginPage(open, signal, warning));
+  const news = identity.authEnabled === false && notice("info", "Authentication is now on.", "Sign in to continue.");
+  if (!signal.aborted) showGate(loginPage(open, signal, warning || news));
 }
 
 function open() {
@@ -32,22 +37,29 @@ function open() {
   let renewal;
   credentials.renew = () => (renewal ??= renewLogin(signal, signOut).finally(() => (renewal = undefined)));
   fill(root, shell(signal, signOut));
+  // An open edit asks for the login when it is saved. Declining signs out, so there is no error to show.
+  keepIdentity(signal, async () => hasEdits() || credentials.renew().catch(() => {}));
 }
 
 /** @param {string} token The one-time token that `rusdctl console` printed. */
 async function startSession(token) {
   const { session, user } = await callOnce("api/session", { token });
   credentials.session = session;
-  if (await loadOperator(user)) open();
+  identity.operator = user ?? "";
+  const isKnown = await loadIdentity({ timeout: FIRST_ANSWER_MS }).catch(() => {
+    // Without a quorum there is no answer, and the overview is needed most.
+    Object.assign(identity, { user: identity.operator, isPending: true });
+    return true;
+  });
+  if (isKnown) open();
   else signOut();
 }
 
 async function start() {
   const token = new URLSearchParams(location.search).get("token");
   if (token) history.replaceState(null, "", location.pathname + location.hash);
-  const response = await fetch("api/config").catch(() => null);
-  if (!response?.ok) throw unreachable();
-  identity.config = await response.json();
+  identity.config = await callOnce("api/config");
+  identity.authEnabled = identity.config.auth_enabled;
   if (identity.config.mode === "server") return identity.config.auth_enabled ? signOut() : open();
   if (!token) return showGate(sessionPage(startSession));
   await startSession(token).catch((error) => showGate(sessionPage(startSession, error)));

@@ -2,7 +2,7 @@
 
 import { contact, keepContact, onContactChange } from "./client/contact.js";
 import { credentials, unreachable } from "./client/http.js";
-import { identity } from "./client/identity.js";
+import { identity, onIdentityChange } from "./client/identity.js";
 import { showName } from "./lib/bytes.js";
 import { fill, h } from "./lib/dom.js";
 import { clock } from "./lib/format.js";
@@ -28,6 +28,7 @@ import { view as overview } from "./views/overview/view.js";
  * @property {string} title
  * @property {import("./parts/icons.js").IconName} icon
  * @property {() => Promise<{view: View}>} [fetch] The overview needs none: it must explain an outage at any moment.
+ * @property {boolean} [isLocal] Whether the view works without a quorum.
  * @property {View} [open] Set once the view's module is loaded.
  */
 
@@ -36,8 +37,8 @@ const PRELOAD_MS = 1000;
 
 /** @type {Entry[]} */
 const VIEWS = [
-  { name: "overview", title: "Overview", icon: "overview", open: overview },
-  { name: "usage", title: "Usage", icon: "usage", fetch: () => import("./views/usage/view.js") },
+  { name: "overview", title: "Overview", icon: "overview", isLocal: true, open: overview },
+  { name: "usage", title: "Usage", icon: "usage", isLocal: true, fetch: () => import("./views/usage/view.js") },
   { name: "keys", title: "Keys", icon: "key", fetch: () => import("./views/keys/view.js") },
   { name: "watch", title: "Live watch", icon: "watch", fetch: () => import("./views/watch.js") },
   { name: "leases", title: "Leases", icon: "lease", fetch: () => import("./views/leases.js") },
@@ -76,6 +77,16 @@ const notFound = () => ({
     ),
   ],
 });
+
+/**
+ * What is shown instead of a view that cannot work yet.
+ * @type {(view: Entry) => Page | undefined}
+ */
+function obstacle({ title, isLocal }) {
+  if (!identity.isPending || isLocal) return undefined;
+  const advice = "Reading them needs a quorum. The console keeps asking, and then opens this view.";
+  return { content: [pageHeader(title, ""), empty("lock", "Your permissions are not known yet.", advice)] };
+}
 
 /** @param {() => void} signOut */
 function account(signOut) {
@@ -137,9 +148,10 @@ export function shell(signal, signOut) {
     const view = VIEWS.find((candidate) => candidate.name === name);
     const left = nextSignal();
     const page =
-      view && !view.open
+      (view && obstacle(view)) ??
+      (view && !view.open
         ? placeholder(view, left, () => route(isFirst))
-        : (view?.open ?? notFound)(params, left, signal);
+        : (view?.open ?? notFound)(params, left, signal));
     shown = { name, page };
     fill(main, outage, shown.page.content);
     drawOutage();
@@ -170,12 +182,20 @@ export function shell(signal, signOut) {
     refresh();
   }
 
+  /** What a view offers depends on the permissions, so it starts anew. */
+  function reopen() {
+    sidebar.lastElementChild?.replaceWith(account(signOut));
+    if (shown) shown.page.update = undefined;
+    onStale();
+  }
+
   addEventListener("hashchange", navigate, { signal });
   addEventListener("stale", onStale, { signal });
   addEventListener("close", refresh, { signal, capture: true });
   addEventListener("keydown", focusSearch, { signal });
   keepContact(signal);
   onContactChange(signal, drawOutage);
+  onIdentityChange(signal, reopen);
   route(true);
   setTimeout(() => Promise.allSettled(VIEWS.map(loadView)), PRELOAD_MS);
   const sidebar = h(

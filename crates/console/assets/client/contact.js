@@ -2,11 +2,15 @@
 
 import { poll, sleep, untilVisible } from "../lib/poll.js";
 import { ApiError, callOnce, credentials, isUnanswered } from "./http.js";
-import { identity } from "./identity.js";
+import { identity, loadIdentity } from "./identity.js";
 
 /** Their sum is the longest that a frozen member goes unnoticed. */
 const INTERVAL_MS = 3000;
 const TIMEOUT_MS = 5000;
+
+/** etcd writes each request for the state of authentication to its Raft log, and logs a warning if it refuses one. */
+const AUTH_STATUS_INTERVAL_MS = 10_000;
+const REFUSED_STATUS_INTERVAL_MS = 60_000;
 
 const changes = new EventTarget();
 
@@ -53,10 +57,30 @@ export async function keepContact(signal) {
     // A request that races with a change of users or roles is refused once.
     if (problem?.needsLogin) ({ problem, member } = await check(signal));
     if (signal.aborted) return;
-    expired = problem?.needsLogin ? token : undefined;
+    expired = (problem?.needsLogin && token) || undefined;
     const hasChanged = problem?.message !== contact.problem?.message || (used && member !== used);
     used = member;
     Object.assign(contact, { problem, since: problem ? contact.since : Date.now() });
     if (hasChanged) changes.dispatchEvent(new Event("change"));
+  });
+}
+
+/**
+ * Follows `auth enable` and `auth disable`, and asks again for an identity that is pending.
+ * @type {(signal: AbortSignal, logIn: () => Promise<unknown>) => Promise<void>}
+ */
+export async function keepIdentity(signal, logIn) {
+  const interval = () => {
+    if (identity.config.mode === "server" || identity.isPending) return INTERVAL_MS;
+    return identity.isStatusRefused ? REFUSED_STATUS_INTERVAL_MS : AUTH_STATUS_INTERVAL_MS;
+  };
+  await sleep(INTERVAL_MS, signal);
+  await untilVisible(signal);
+  await poll(signal, interval, async () => {
+    // Without a token, a refusal means that authentication has been turned on.
+    if (contact.problem && (credentials.token || !contact.problem.needsLogin)) return;
+    // `keepContact` reports a member that does not answer.
+    const isKnown = await loadIdentity({ signal }).catch(() => true);
+    if (!isKnown && !signal.aborted) await logIn();
   });
 }

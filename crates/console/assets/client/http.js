@@ -14,6 +14,7 @@ export const Code = {
 };
 
 const TIMEOUT_MS = 30_000;
+const GET_PATHS = ["api/config", "api/leader"];
 /** @type {Record<number, string | undefined>} */
 const PROXY_REASONS = { 413: "size", 502: "network", 503: "network", 504: "network" };
 
@@ -84,7 +85,8 @@ export async function send(path, body, signal, { token = credentials.token, head
   // Behind a proxy, the server cannot compare Origin with Host. No other site can send this header.
   headers.set("X-Rusd-Console", "1");
   const url = path.startsWith("api/") ? path : `../v3/${path}`;
-  const response = await fetch(url, { method: "POST", headers, body: JSON.stringify(body), signal }).catch(() => {
+  const method = GET_PATHS.includes(path) ? { method: "GET" } : { method: "POST", body: JSON.stringify(body) };
+  const response = await fetch(url, { ...method, headers, signal, cache: "no-store" }).catch(() => {
     throw unreachable(signal);
   });
   if (response.ok) return response;

@@ -71,6 +71,7 @@
 /**
  * The reply of each path. A path that starts with `api/` is the console's own. The others are below `/v3/`.
  * @typedef {{
+ *   "api/config": Config,
  *   "api/session": {session: string, user: string | null},
  *   "api/leader": {has_leader: boolean},
  *   "api/decode": Decoded,

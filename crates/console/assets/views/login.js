@@ -1,7 +1,7 @@
 // The forms that come before the console: the login, and the session of `rusdctl console`.
 
 import { ApiError, callOnce, Code, credentials, hasCode, isUnanswered } from "../client/http.js";
-import { identity, loadUser } from "../client/identity.js";
+import { forgetUser, identity, loadUser } from "../client/identity.js";
 import { label } from "../lib/bytes.js";
 import { fill, h, patch } from "../lib/dom.js";
 import { poll } from "../lib/poll.js";
@@ -15,6 +15,7 @@ import { errorNotice, notice } from "../parts/states.js";
 export const gate = (title, ...content) =>
   h("main", { class: "gate" }, h("div", {}, h("img", { src: "icon.svg", alt: "" }), h("h1", {}, title), ...content));
 
+const POLL_MS = 2000;
 const SIGN_OUT_MS = 5000;
 const QUORUM_ADVICE = "Signing in needs a quorum. Start or reconnect the other members.";
 
@@ -24,7 +25,7 @@ const QUORUM_ADVICE = "Signing in needs a quorum. Start or reconnect the other m
  */
 function quorumNotice(signal) {
   const element = h("div", { class: "stack" });
-  poll(signal, 2000, async () => {
+  poll(signal, POLL_MS, async () => {
     const reply = await callOnce("api/leader", {}, { signal }).catch(() => undefined);
     patch(element, reply?.has_leader === false && notice("blocker", "This member has no leader.", QUORUM_ADVICE));
   });
@@ -35,9 +36,6 @@ function quorumNotice(signal) {
 function refusal(error) {
   if (error instanceof ApiError && error.message.startsWith("authentication failed")) {
     return notice("blocker", "The user name or password is wrong.", "Check both and try again.");
-  }
-  if (error instanceof ApiError && error.message.includes("authentication is not enabled")) {
-    return notice("blocker", "Authentication is now off.", "Reload the page.");
   }
   if (error instanceof ApiError && error.reason === "session") {
     return notice("blocker", "That URL does not work.", "Each URL works once. Use the newest one.");
@@ -62,10 +60,27 @@ function gateForm(verb, fields, action, error) {
 
 /** @type {(name: string, password: string) => Promise<void>} */
 async function logIn(name, password) {
-  const { token } = await callOnce("auth/authenticate", { name, password }, { token: "" });
-  await loadUser(name, token);
-  credentials.token = token;
+  try {
+    const { token } = await callOnce("auth/authenticate", { name, password }, { token: "" });
+    await loadUser(name, token);
+  } catch (error) {
+    if (!(error instanceof ApiError && error.message.includes("authentication is not enabled"))) throw error;
+    forgetUser();
+  }
 }
+
+/**
+ * Opens the console without a login once the member says that authentication is off.
+ * @type {(open: () => void, signal: AbortSignal) => Promise<void>}
+ */
+const openWhenAuthIsOff = (open, signal) =>
+  poll(signal, POLL_MS, async () => {
+    const config = await callOnce("api/config", {}, { signal }).catch(() => undefined);
+    if (config?.auth_enabled !== false || signal.aborted) return;
+    identity.config = config;
+    forgetUser();
+    open();
+  });
 
 /**
  * Ends a token in the cluster. Returns a warning if that has failed.
@@ -85,12 +100,15 @@ export async function endLogin(token) {
 
 const passwordInput = () => input({ type: "password", autocomplete: "current-password" });
 
-/** @type {(open: () => void, signal: AbortSignal, warning?: HTMLElement) => HTMLElement} */
+/** @type {(open: () => void, signal: AbortSignal, warning?: HTMLElement | false) => HTMLElement} */
 export function loginPage(open, signal, warning) {
   const [name, password] = [input({ autocomplete: "username", required: true }), passwordInput()];
   /** @type {HTMLElement[]} */
   const fields = [field("User name", name), field("Password", password)];
-  if (identity.config.mode === "server") fields.unshift(quorumNotice(signal));
+  if (identity.config.mode === "server") {
+    fields.unshift(quorumNotice(signal));
+    openWhenAuthIsOff(open, signal);
+  }
   if (warning) fields.unshift(warning);
   return gate(
     "Sign in to rusd",
@@ -124,17 +142,19 @@ export function renewLogin(signal, signOut) {
       if (!hasEdits()) signOut();
       reject(new ApiError({ code: Code.unauthenticated, message: "the login was canceled" }));
     };
-    if (!credentials.token) return finish();
+    const hadLogin = Boolean(credentials.token);
+    if (!hadLogin && !hasEdits()) return finish();
     const password = passwordInput();
-    password.autofocus = true;
-    const name = input({ autocomplete: "username", value: identity.user, readonly: true });
+    password.autofocus = hadLogin;
+    const name = input({ autocomplete: "username", value: identity.user, readonly: hadLogin, required: true });
+    const title = hadLogin ? "Your login has expired" : "Authentication is now on";
     const body = [
       h("p", {}, "Enter your password to continue where you were."),
       field("User name", name),
       field("Password", password),
     ];
-    const { closed } = openDialog({ title: "Your login has expired", verb: "Sign in", signal }, body, ({ say }) =>
-      logIn(identity.user, password.value).then(
+    const { closed } = openDialog({ title, verb: "Sign in", signal }, body, ({ say }) =>
+      logIn(hadLogin ? identity.user : name.value, password.value).then(
         () => (isRenewed = true),
         (error) => (say(refusal(error)), false),
       ),

@@ -1,0 +1,86 @@
+// An open page follows changes of authentication, and never guesses who its user is.
+
+import assert from "node:assert/strict";
+import { after, before, test } from "node:test";
+import { click, launch, see, signIn, visit, withPage } from "./support/browser.js";
+import { passwordOf, startCluster, startProxy, until } from "./support/servers.js";
+
+const OFF = "Authentication is off.";
+
+let browser;
+before(async () => (browser = await launch()));
+after(() => browser?.close());
+
+/** A cluster in which `app` may use only `/app/`. */
+async function startWithUsers(t, options) {
+  const cluster = await startCluster(options);
+  t.after(cluster.stop);
+  const { client } = cluster;
+  await client.putAll(["/app/1", "/other/1"].map((key) => [key, "v"]));
+  await client.addRole("app", [["READWRITE", "/app/"]]);
+  await client.addUser("app", ["app"]);
+  const root = await client.enableAuth();
+  const enable = () => client.call("auth/enable");
+  const disable = async () => (await client.as("root")).call("auth/disable");
+  const proxyOf = (...flags) => {
+    const proxy = startProxy(cluster.members.slice(0, 1), ...flags);
+    t.after(proxy.stop);
+    return proxy;
+  };
+  return { ...cluster, root, enable, disable, proxyOf };
+}
+
+test("a page of a member follows auth disable and auth enable, and keeps an open edit", async (t) => {
+  const { url, client, enable, disable } = await startWithUsers(t);
+  await withPage(browser, { url: `${url}/ui/#/access`, refused: [/^40[01] /] }, async (page) => {
+    await signIn(page, "app");
+    await see(page, "Only root sees the others.");
+    await disable();
+    await see(page, OFF);
+    await see(page.locator(".account"), "No authentication");
+    await page.getByRole("button", { name: "New user" }).waitFor();
+    await enable();
+    await see(page, "Authentication is now on.");
+    await disable();
+    await see(page, OFF);
+
+    await visit(page, "#/keys?key=/app/1");
+    await click(page, "Edit");
+    await page.getByRole("textbox", { name: "Value" }).fill("typed");
+    await enable();
+    await click(page, "Save");
+    await signIn(page, "app");
+    await see(page, "The keys that your roles may read.");
+    await see(page.getByRole("group", { name: "Value" }), "typed");
+    assert.equal(`${(await (await client.as("app")).get("/app/1")).value}`, "typed");
+  });
+});
+
+test("a page of rusdctl follows auth disable and auth enable", async (t) => {
+  const { enable, disable, proxyOf } = await startWithUsers(t);
+  const [withUser, without] = [proxyOf(`--user=app:${passwordOf("app")}`), proxyOf()];
+  await withPage(browser, { url: `${await withUser.nextUrl()}#/access` }, async (page) => {
+    await see(page, "Only root sees the others.");
+    await disable();
+    await see(page, OFF);
+    await withPage(browser, { url: `${await without.nextUrl()}#/access`, refused: [/^40[01] /] }, async (other) => {
+      await see(other, OFF);
+      await enable();
+      await see(other, "Authentication is now on.");
+    });
+    await see(page, "Only root sees the others.");
+    assert.equal(await page.getByText(OFF).count(), 0);
+  });
+});
+
+test("rusdctl's user is not taken for root while there is no quorum", async (t) => {
+  const { members, client, proxyOf } = await startWithUsers(t, { names: ["m1", "m2"] });
+  const url = await proxyOf(`--user=app:${passwordOf("app")}`).nextUrl();
+  await members[1].stop();
+  await until("the loss of the leader", async () => (await fetch(`${client.url}/health`)).status === 503);
+  await withPage(browser, { url: `${url}#/keys`, refused: [/^50[34] /] }, async (page) => {
+    await see(page, "Your permissions are not known yet.");
+    members[1].start();
+    await see(page, "1 key that you may read");
+  });
+});
