@@ -84,3 +84,36 @@ test("rusdctl's user is not taken for root while there is no quorum", async (t) 
     await see(page, "1 key that you may read");
   });
 });
+
+test("a changed password of rusdctl's user causes one failed login and one message", async (t) => {
+  const { url, root, proxyOf } = await startWithUsers(t);
+  const proxy = proxyOf(`--user=app:${passwordOf("app")}`);
+  const message = "The password of rusdctl’s user was changed";
+  const failedLogins = async () => {
+    const lines = (await (await fetch(`${url}/metrics`)).text()).split("\n");
+    const failed = lines.filter((it) => /^grpc_server_handled_total.*"Authenticate"/.test(it) && !it.includes('"OK"'));
+    return failed.reduce((sum, line) => sum + Number(line.split(" ").at(-1)), 0);
+  };
+  const refused = [/^400 /];
+  await withPage(browser, { url: `${await proxy.nextUrl()}#/keys`, refused }, async (page) => {
+    await see(page, "1 key that you may read");
+    await root.call("auth/user/changepw", { name: "app", password: "new" });
+    // These calls all begin with the old token.
+    await page.evaluate(async () => {
+      const { callOnce } = await import("./client/http.js");
+      await Promise.allSettled([1, 2, 3].map(() => callOnce("maintenance/status")));
+    });
+    await page.locator(".browser").waitFor({ state: "detached" });
+    for (const view of ["Overview", "Live watch"]) {
+      await click(page, view, "link");
+      await page.getByRole("heading", { name: view }).waitFor();
+      assert.equal(await page.getByText(message).count(), 1);
+      assert.doesNotMatch(await page.locator("main").innerText(), /quorum/);
+    }
+  });
+  await withPage(browser, { url: await proxy.nextUrl(), refused }, (page) => see(page, message));
+  assert.equal(await failedLogins(), 1);
+  assert.equal(proxy.output().match(/rejects the password of --user/g).length, 1);
+  const again = `${await proxyOf("--user=app:new").nextUrl()}#/keys`;
+  await withPage(browser, { url: again }, (page) => see(page, "1 key that you may read"));
+});

@@ -1,7 +1,7 @@
 // Starts the console: reads the server's settings, gets a session and a login if they are needed, and opens the shell.
 
 import { keepIdentity } from "./client/contact.js";
-import { callOnce, credentials } from "./client/http.js";
+import { ApiError, callOnce, credentials } from "./client/http.js";
 import { identity, loadIdentity } from "./client/identity.js";
 import { fill } from "./lib/dom.js";
 import { successive } from "./lib/poll.js";
@@ -46,7 +46,8 @@ async function startSession(token) {
   const { session, user } = await callOnce("api/session", { token });
   credentials.session = session;
   identity.operator = user ?? "";
-  const isKnown = await loadIdentity({ timeout: FIRST_ANSWER_MS }).catch(() => {
+  const isKnown = await loadIdentity({ timeout: FIRST_ANSWER_MS }).catch((error) => {
+    if (error instanceof ApiError && error.isLockedOut) throw error;
     // Without a quorum there is no answer, and the overview is needed most.
     Object.assign(identity, { user: identity.operator, isPending: true });
     return true;

@@ -79,10 +79,11 @@ const notFound = () => ({
 });
 
 /**
- * What is shown instead of a view that cannot work yet.
+ * What is shown instead of a view that cannot work.
  * @type {(view: Entry) => Page | undefined}
  */
 function obstacle({ title, isLocal }) {
+  if (contact.problem?.isLockedOut) return { content: [pageHeader(title, ""), failure(contact.problem)] };
   if (!identity.isPending || isLocal) return undefined;
   const advice = "Reading them needs a quorum. The console keeps asking, and then opens this view.";
   return { content: [pageHeader(title, ""), empty("lock", "Your permissions are not known yet.", advice)] };
@@ -107,7 +108,7 @@ function account(signOut) {
 }
 
 function contactNotice() {
-  if (!contact.problem) return null;
+  if (!contact.problem || contact.problem.isLockedOut) return null;
   const { title, advice } = explain(contact.problem);
   const age = `The cluster’s state has been unknown since ${clock(contact.since)}, so this page may be out of date.`;
   // Declining signs out, so there is no error to show.
@@ -195,6 +196,7 @@ export function shell(signal, signOut) {
   addEventListener("keydown", focusSearch, { signal });
   keepContact(signal);
   onContactChange(signal, drawOutage);
+  onContactChange(signal, () => contact.problem?.isLockedOut && reopen());
   onIdentityChange(signal, reopen);
   route(true);
   setTimeout(() => Promise.allSettled(VIEWS.map(loadView)), PRELOAD_MS);

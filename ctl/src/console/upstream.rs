@@ -30,6 +30,10 @@ const STALE_LOGIN: [&str; 3] = [
     "revision of auth store is old",
 ];
 
+/// The page recognizes this text.
+const LOCKED_OUT: &str = "the cluster rejects the password of --user, so it was changed or the user was deleted: \
+    stop rusdctl console, and start it again with the current password";
+
 /// The first response of a call, and the further ones of a stream.
 pub type Responses = (Bytes, BoxStream<'static, Result<Bytes, EtcdError>>);
 
@@ -72,6 +76,10 @@ pub struct Upstream {
     pub user: Option<(String, String)>,
     /// It has the token of `user`.
     client: RefCell<Client>,
+    /// Held during a login, so that a wrong password is sent only once.
+    login: Mutex<()>,
+    /// Set once the password was rejected. Each further call would fail, and each login would cost a member a hash.
+    is_locked_out: Cell<bool>,
     link: Mutex<Option<Rc<Link>>>,
     /// The index of the endpoint to connect to next.
     next: Cell<usize>,
@@ -85,6 +93,8 @@ impl Upstream {
             client: RefCell::new(client),
             user: settings.user.take(),
             settings,
+            login: Mutex::default(),
+            is_locked_out: Cell::new(false),
             link: Mutex::default(),
             next: Cell::new(0),
         };
@@ -117,12 +127,33 @@ impl Upstream {
     }
 
     pub async fn log_in(&self, link: &Link) -> crate::Result<()> {
-        if let Some((name, password)) = &self.user {
-            let mut client = self.client(None).with_token(None);
-            client.log_in(&link.connection, name, password).await?;
-            self.client.replace(client);
+        let Some((name, password)) = &self.user else {
+            return Ok(());
+        };
+        let _alone = self.login.lock().await;
+        if self.is_locked_out.get() {
+            return Err(LOCKED_OUT.into());
         }
+        let mut client = self.client(None).with_token(None);
+        if let Err(error) = client.log_in(&link.connection, name, password).await {
+            if error.contains("authentication failed") {
+                self.is_locked_out.set(true);
+                eprintln!("Error: {LOCKED_OUT}");
+            }
+            return Err(error);
+        }
+        self.client.replace(client);
         Ok(())
+    }
+
+    fn refuse_if_locked_out(&self) -> Result<(), Failure> {
+        match self.is_locked_out.get() {
+            true => Err(Failure::without_effect(refusal(
+                Code::FailedPrecondition,
+                LOCKED_OUT,
+            ))),
+            false => Ok(()),
+        }
     }
 
     /// The current link, or one to the next endpoint that responds.
@@ -151,6 +182,7 @@ impl Upstream {
         request: Bytes,
         token: Option<&AsciiMetadataValue>,
     ) -> Result<Responses, Failure> {
+        self.refuse_if_locked_out()?;
         let is_read = (call.is_read)(&request);
         // One more than the endpoints, because the first attempt may find a connection that was closed long ago.
         let mut retries = self.settings.endpoints.len();
@@ -165,6 +197,7 @@ impl Upstream {
             if may_log_in && is_stale_login(&message) {
                 may_log_in = false;
                 let login = self.log_in(&link).await;
+                self.refuse_if_locked_out()?;
                 login.map_err(|error| {
                     Failure::without_effect(refusal(
                         Code::Unavailable,

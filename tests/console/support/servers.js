@@ -193,5 +193,5 @@ export function startProxy(members, ...flags) {
     used = printed().length;
     return printed().at(-1)[1];
   };
-  return { nextUrl, stop: proxy.stop };
+  return { nextUrl, stop: proxy.stop, output: () => proxy.output };
 }

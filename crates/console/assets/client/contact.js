@@ -34,7 +34,8 @@ async function check(signal) {
     return leader ? { member: header.member_id } : noLeader;
   } catch (error) {
     // Any other refusal is an answer.
-    return error instanceof ApiError && (isUnanswered(error) || error.needsLogin) ? { problem: error } : {};
+    const isProblem = error instanceof ApiError && (isUnanswered(error) || error.needsLogin || error.isLockedOut);
+    return isProblem ? { problem: error } : {};
   }
 }
 

@@ -31,6 +31,11 @@ export class ApiError extends Error {
     const isStale = /user name is empty|revision of auth store is old|invalid auth token/.test(this.message);
     return !this.reason && (this.code === Code.unauthenticated || isStale);
   }
+
+  /** Whether rusdctl has given up because its own password is wrong. Only its restart helps. */
+  get isLockedOut() {
+    return this.message.startsWith("the cluster rejects the password of --user");
+  }
 }
 
 /** @type {(error: unknown, code: number) => boolean} */

@@ -84,6 +84,10 @@ export function explain(error) {
   }
   if (error.reason === "session") return say("This session has ended.", "Open the newest URL that rusdctl printed.");
   if (error.reason === "read-only") return say("The console is read-only.", "Start rusdctl without --read-only.");
+  if (error.isLockedOut) {
+    const advice = "Stop `rusdctl console`, and start it again with the current password.";
+    return say("The password of rusdctl’s user was changed, or the user was deleted.", advice);
+  }
   if (error.needsLogin) return say("The login is no longer valid.", "Sign in to continue.");
   if (error.code === Code.denied)
     return say("Permission denied.", "Ask for a role that allows this, then sign in again.");
