@@ -38,12 +38,16 @@ test("a login leads to the linked view, and is kept only in memory", () => {
     await signIn(page, "root", "wrong");
     await see(page, "The user name or password is wrong.");
     await assertAccessible(page);
+    const login = page.waitForResponse("**/v3/auth/authenticate");
     await signIn(page, "root");
+    const copy = new Client(cluster.url, (await (await login).json()).token);
     await see(page, "value of /private/1");
     const { cookies, origins } = await page.context().storageState({ indexedDB: true });
     assert.deepEqual([cookies, origins, await page.evaluate(() => sessionStorage.length)], [[], [], 0]);
     await click(page, "Sign out");
-    await see(page, "Sign in to rusd");
+    await see(page, /Your token works until it expires\..*change your password/);
+    await copy.call("auth/user/changepw", { name: "root", password: passwordOf("root") });
+    await assert.rejects(copy.call("auth/user/list"), /invalid auth token/);
     assert.doesNotMatch(await page.locator("body").textContent(), /private/);
   };
   return at("#/keys?key=/private/1", body, [/^400 \/v3\/auth\/authenticate/]);
@@ -131,7 +135,7 @@ test("signing out ends a simple token, and a failure to end it is shown", async 
       await click(page, "Sign out");
       await see(page, "Sign in to rusd");
       await assert.rejects(copy.call("auth/user/list"), /invalid auth token/);
-      assert.equal(await page.getByText("did not confirm the sign-out").count(), 0);
+      assert.equal(await page.getByText("until it expires").count(), 0);
 
       await signIn(page, "root");
       await page.route("**/v3/rusd/session/end", (route) => route.abort());

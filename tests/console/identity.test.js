@@ -117,3 +117,20 @@ test("a changed password of rusdctl's user causes one failed login and one messa
   const again = `${await proxyOf("--user=app:new").nextUrl()}#/keys`;
   await withPage(browser, { url: again }, (page) => see(page, "1 key that you may read"));
 });
+
+test("a login on a frozen member shows that it waits, and is sent once", async (t) => {
+  const { url, process: member } = await startWithUsers(t);
+  await withPage(browser, { url: `${url}/ui/#/leases` }, async (page) => {
+    let logins = 0;
+    page.on("request", (request) => (logins += request.url().endsWith("/authenticate")));
+    await see(page, "Sign in to rusd");
+    process.kill(member.pid, "SIGSTOP");
+    await signIn(page, "root");
+    await see(page, "Waiting for the cluster…");
+    await page.getByLabel("Password").press("Enter");
+    await see(page, "This member does not answer.");
+    process.kill(member.pid, "SIGCONT");
+    await see(page, "No leases.");
+    assert.equal(logins, 1);
+  });
+});

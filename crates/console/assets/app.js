@@ -6,11 +6,13 @@ import { identity, loadIdentity } from "./client/identity.js";
 import { fill } from "./lib/dom.js";
 import { successive } from "./lib/poll.js";
 import { hasEdits } from "./parts/dialog.js";
-import { failure, notice } from "./parts/states.js";
+import { failure, loading, notice } from "./parts/states.js";
 import { shell } from "./shell.js";
 import { endLogin, gate, loginPage, renewLogin, sessionPage } from "./views/login.js";
 
 const FIRST_ANSWER_MS = 3000;
+/** A start that is quicker than this shows no page of its own. */
+const QUICK_START_MS = 500;
 
 const root = document.getElementById("app") ?? document.body;
 const nextSignal = successive(new AbortController().signal);
@@ -66,6 +68,7 @@ async function start() {
   await startSession(token).catch((error) => showGate(sessionPage(startSession, error)));
 }
 
+setTimeout(() => root.querySelector("main") ?? showGate(gate("Waiting for the cluster", loading())), QUICK_START_MS);
 start().catch((error) =>
   showGate(
     gate(

@@ -16,18 +16,22 @@ export const gate = (title, ...content) =>
   h("main", { class: "gate" }, h("div", {}, h("img", { src: "icon.svg", alt: "" }), h("h1", {}, title), ...content));
 
 const POLL_MS = 2000;
+const SILENCE_MS = 5000;
 const SIGN_OUT_MS = 5000;
 const QUORUM_ADVICE = "Signing in needs a quorum. Start or reconnect the other members.";
 
 /**
- * Says so while the member has no leader. The overview cannot, because it needs a login.
+ * Says so while the member is silent or has no leader. The overview cannot, because it needs a login.
  * @param {AbortSignal} signal
  */
-function quorumNotice(signal) {
+function memberNotice(signal) {
   const element = h("div", { class: "stack" });
   poll(signal, POLL_MS, async () => {
-    const reply = await callOnce("api/leader", {}, { signal }).catch(() => undefined);
-    patch(element, reply?.has_leader === false && notice("blocker", "This member has no leader.", QUORUM_ADVICE));
+    const problem = await callOnce("api/leader", {}, { signal, timeout: SILENCE_MS }).then(
+      (reply) => !reply.has_leader && notice("blocker", "This member has no leader.", QUORUM_ADVICE),
+      errorNotice,
+    );
+    patch(element, problem);
   });
   return element;
 }
@@ -50,12 +54,17 @@ function refusal(error) {
 /** @type {(verb: string, fields: HTMLElement[], action: () => Promise<void>, error?: unknown) => HTMLElement} */
 function gateForm(verb, fields, action, error) {
   const message = h("div", { class: "stack" }, error !== undefined && refusal(error));
+  const submit = h("button", { class: "button primary" }, verb);
   /** @param {SubmitEvent} event */
-  const onsubmit = (event) => {
+  const onsubmit = async (event) => {
     event.preventDefault();
-    action().catch((failure) => fill(message, refusal(failure)));
+    if (submit.ariaDisabled) return;
+    submit.ariaDisabled = "true";
+    fill(message, h("p", { class: "muted", role: "status" }, "Waiting for the cluster…"));
+    await action().catch((failure) => fill(message, refusal(failure)));
+    submit.ariaDisabled = null;
   };
-  return h("form", { class: "card", onsubmit }, fields, message, h("button", { class: "button primary" }, verb));
+  return h("form", { class: "card", onsubmit }, fields, message, submit);
 }
 
 /** @type {(name: string, password: string) => Promise<void>} */
@@ -83,19 +92,24 @@ const openWhenAuthIsOff = (open, signal) =>
   });
 
 /**
- * Ends a token in the cluster. Returns a warning if that has failed.
+ * Ends a token in the cluster. Returns a notice if the token may still work.
  * @param {string} token
  */
 export async function endLogin(token) {
   try {
-    await callOnce("rusd/session/end", {}, { token, timeout: SIGN_OUT_MS });
+    if ((await callOnce("rusd/session/end", {}, { token, timeout: SIGN_OUT_MS })).ended) return undefined;
   } catch (error) {
-    // The token has already ended, or the member runs etcd.
-    if ((error instanceof ApiError && error.needsLogin) || hasCode(error, Code.unimplemented)) return undefined;
-    const advice = "This page has forgotten your token, but a copy of it may work until it expires.";
-    return notice("warning", "The cluster did not confirm the sign-out.", advice);
+    // The token has already ended.
+    if (error instanceof ApiError && error.needsLogin) return undefined;
+    if (!hasCode(error, Code.unimplemented)) {
+      const advice = "This page has forgotten your token, but a copy of it may work until it expires.";
+      return notice("warning", "The cluster did not confirm the sign-out.", advice);
+    }
   }
-  return undefined;
+  const advice =
+    "This page has forgotten it, but a sign-out ends neither a JWT nor a token of etcd. " +
+    "If someone may have a copy, change your password.";
+  return notice("info", "Your token works until it expires.", advice);
 }
 
 const passwordInput = () => input({ type: "password", autocomplete: "current-password" });
@@ -106,7 +120,7 @@ export function loginPage(open, signal, warning) {
   /** @type {HTMLElement[]} */
   const fields = [field("User name", name), field("Password", password)];
   if (identity.config.mode === "server") {
-    fields.unshift(quorumNotice(signal));
+    fields.unshift(memberNotice(signal));
     openWhenAuthIsOff(open, signal);
   }
   if (warning) fields.unshift(warning);
