@@ -107,6 +107,30 @@ test("deleted keys are listed on demand, and restored with the lease that remain
   });
 });
 
+test("History lists all versions from wherever it is opened, and finds the deletions of its own key", async () => {
+  const revisions = [];
+  for (const text of ["first", "second", "third"]) revisions.push(await client.put("/lives", text));
+  const listed = (page) => page.getByRole("table", { name: "Versions" }).getByRole("link").allTextContents();
+  await at(`#/keys?key=/lives&rev=${revisions[0]}&tab=history`, async (page) => {
+    await see(page, `Revision ${revisions[0]} → ${revisions[2]}`);
+    assert.deepEqual(await listed(page), revisions.toReversed());
+
+    await client.putAll(numbered("/lives/", 101));
+    const deletion = await remove("/lives");
+    await client.call("kv/deleterange", prefixRange("/lives/"));
+    await client.put("/lives", "created again");
+    await visit(page, `#/keys?key=/lives&rev=${revisions[1]}&tab=history`);
+    await see(page, `Revision ${revisions[0]} → ${revisions[1]}`);
+    await see(page, `Deleted at revision ${deletion}.`);
+    assert.deepEqual(await listed(page), revisions.toReversed());
+
+    await click(page, "Find deleted versions", "link");
+    await see(page, /^1 deletion in/);
+    await click(page.getByRole("table", { name: "Deleted keys" }), "lives", "link");
+    await see(value(page), "third");
+  });
+});
+
 test("a search that runs out of time says so, and a shorter one finds the newest deletion", async () => {
   for (let i = 0; i < 10; i++) await client.put("/slow", "");
   await remove("/slow");

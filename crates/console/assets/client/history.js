@@ -52,6 +52,28 @@ export async function getVersion(key, revision, signal) {
 }
 
 /**
+ * The last version that follows this one without a deletion between them, and the revision of the deletion after it.
+ * @type {(key: Bytes, kv: KeyValue, signal: AbortSignal) => Promise<{newest: KeyValue, deletedAt?: bigint}>}
+ */
+export async function lastVersion(key, kv, signal) {
+  const { header, kvs: [current] = [] } = await call("kv/range", { key: kv.key, keys_only: true }, signal);
+  if (current?.create_revision === kv.create_revision) return { newest: current };
+  // A binary search: the key has this create revision at `low`, and no longer at `high`.
+  let [newest, low, high] = [kv, BigInt(kv.mod_revision), BigInt(header.revision ?? 0)];
+  while (high - low > 1n) {
+    const middle = (low + high) / 2n;
+    const found = await getKey(key, signal, String(middle), true).catch((error) => {
+      if (!hasCode(error, Code.outOfRange)) throw error;
+      // This version was read, so it has outlasted the compaction.
+      return newest;
+    });
+    if (found && found.create_revision === kv.create_revision) [newest, low] = [found, middle];
+    else high = middle;
+  }
+  return { newest, deletedAt: high };
+}
+
+/**
  * Up to `limit` versions before this one, newest first and without values, and the reason why there are no more.
  * @param {Bytes} key
  * @param {KeyValue} newest

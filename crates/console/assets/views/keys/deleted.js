@@ -1,13 +1,12 @@
-// The pane of the keys that were recently deleted under a prefix.
+// The pane of the keys that were recently deleted under a prefix, or of the deletions of one key.
 
 import { findDeletions } from "../../client/history.js";
 import { mapCalls } from "../../client/http.js";
-import { mayRead } from "../../client/identity.js";
 import { getKey } from "../../client/kv.js";
 import { h } from "../../lib/dom.js";
 import { counted, integer } from "../../lib/format.js";
 import { positive } from "../../lib/route.js";
-import { prefixSpan } from "../../lib/spans.js";
+import { keySpan, prefixSpan } from "../../lib/spans.js";
 import { badge, keyLink, linkButton, pathLinks, sentence } from "../../parts/controls.js";
 import { empty, notice } from "../../parts/states.js";
 import { table } from "../../parts/table.js";
@@ -21,9 +20,9 @@ import { restoreButton } from "./restore.js";
 const DEPTH = 10_000n;
 const ENDS = { start: "That is all of the history.", compacted: "Older history was compacted." };
 
-/** @type {(key: Bytes, pane: Pane) => HTMLElement | false} */
+/** @type {(key: Bytes, pane: Pane) => HTMLElement} */
 export const deletionsLink = (key, { link }) =>
-  mayRead(prefixSpan(key)) && h("a", { href: link({ prefix: key, tab: "deleted" }) }, "Find deleted versions");
+  h("a", { href: link({ key, tab: "deleted" }) }, "Find deleted versions");
 
 /** @type {(prefix: Bytes, deletions: Deletion[], pane: Pane) => Promise<HTMLElement>} */
 async function deletionTable(prefix, deletions, pane) {
@@ -52,28 +51,34 @@ async function deletionTable(prefix, deletions, pane) {
   );
 }
 
-/** @param {Search} search */
-function limits({ deletions, count, end }) {
-  const longer = "Choose a longer prefix";
+/** @type {(search: Search, isKey: boolean) => HTMLElement | false} */
+function limits({ deletions, count, end }, isKey) {
   if (end === "time") {
-    return notice("warning", "The search ran out of time.", `Newer deletions may be missing. ${longer}.`);
+    return notice("warning", "The search ran out of time.", "Newer deletions may be missing.");
   }
-  const advice = `${longer} to see the others. \`rusdctl rollback\` restores a whole prefix.`;
+  const advice = isKey
+    ? "To see an older version, read the key at its revision."
+    : "Choose a longer prefix to see the others. `rusdctl rollback` restores a whole prefix.";
   return (
     count > deletions.length && notice("info", `Showing the newest ${integer(deletions.length)}.`, sentence(advice))
   );
 }
 
-/** @type {(prefix: Bytes, pane: Pane) => Promise<import("../../lib/dom.js").Child>} */
+/**
+ * If the URL selects a key, `prefix` is that key, and longer keys are left out.
+ * @type {(prefix: Bytes, pane: Pane) => Promise<import("../../lib/dom.js").Child>}
+ */
 export async function deletedPane(prefix, pane) {
   const { params, signal, link } = pane;
   const depth = BigInt(positive(params.depth) ?? DEPTH);
-  const search = await findDeletions(prefixSpan(prefix), depth, signal);
+  const isKey = Boolean(params.key);
+  const subject = isKey ? { key: prefix } : { prefix };
+  const search = await findDeletions((isKey ? keySpan : prefixSpan)(prefix), depth, signal);
   const { deletions, count, from, to, end } = search;
   const title = prefix ? h("h2", { class: "path mono" }, pathLinks("keys", prefix)) : h("h2", {}, "All keys");
   const summary = counted(count, "deletion") + (from <= to && end !== "time" ? ` in revisions ${from} to ${to}` : "");
   /** @type {(text: string, revisions: bigint) => HTMLElement} */
-  const again = (text, revisions) => linkButton(text, link({ prefix, tab: "deleted", depth: String(revisions) }));
+  const again = (text, revisions) => linkButton(text, link({ ...subject, tab: "deleted", depth: String(revisions) }));
   // A search runs from old to new, so a shorter one reaches the newest deletions. A full list cannot grow.
   const fewer = (to - from + 1n) / 10n;
   const next =
@@ -82,9 +87,10 @@ export async function deletedPane(prefix, pane) {
       : end === "depth"
         ? count === deletions.length && again("Search further back", depth * 10n)
         : ENDS[end];
+  const back = linkButton(isKey ? "Current key" : "Current keys", link(subject), "key");
   return [
-    h("header", {}, h("div", {}, title, h("p", {}, summary)), linkButton("Current keys", link({ prefix }), "key")),
-    limits(search),
+    h("header", {}, h("div", {}, title, h("p", {}, summary)), back),
+    limits(search, isKey),
     count
       ? h("div", { class: "deletions" }, await deletionTable(prefix, deletions, pane))
       : empty("restore", "No deleted keys were found.", "A deleted key can be restored until history is compacted."),

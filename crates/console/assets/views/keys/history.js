@@ -1,8 +1,7 @@
 // The versions of a key, and the difference between any two.
 
-import { getVersion, olderVersions } from "../../client/history.js";
+import { getVersion, lastVersion, olderVersions } from "../../client/history.js";
 import { fill, h } from "../../lib/dom.js";
-
 import { successive } from "../../lib/poll.js";
 import { positive, remember } from "../../lib/route.js";
 import { button, muted } from "../../parts/controls.js";
@@ -22,24 +21,34 @@ const ENDS = { created: "The key was created here.", compacted: "Older versions 
 
 /** @type {(key: Bytes, choice: Choice, pane: Pane, signal: AbortSignal) => Promise<HTMLElement[]>} */
 async function comparison(key, { from, to }, pane, signal) {
-  if (!from)
-    return [empty("lease", "There is only one version.", "A difference appears when the key is written again.")];
+  if (!from) return [empty("lease", "History has only this version.", "A difference needs two versions.")];
   const [older, newer] = await Promise.all([getVersion(key, from, signal), getVersion(key, to, signal)]);
   if (!newer) return [empty("search", `The key did not exist at revision ${to}.`, "Choose a version from the list.")];
   const restore = older && restoreButton(`Restore revision ${from}`, key, from, pane);
   return [h("header", {}, h("h3", {}, `Revision ${from} → ${to}`), restore), await diffView(older, newer, signal)];
 }
 
-/** @type {(key: Bytes, newest: KeyValue, pane: Pane) => Promise<HTMLElement>} */
-export async function historyView(key, newest, pane) {
+/**
+ * The change that made the opened version. If no older version remains, all changes since.
+ * @type {(key: Bytes, opened: KeyValue, versions: KeyValue[], signal: AbortSignal) => Promise<Choice>}
+ */
+async function firstChoice(key, opened, versions, signal) {
+  const at = versions.findIndex(({ mod_revision }) => mod_revision === opened.mod_revision);
+  const isListed = at >= 0 && at < PAGE - 1;
+  const before = isListed ? versions[at + 1] : (await olderVersions(key, opened, 1, signal)).versions[0];
+  if (before) return { from: before.mod_revision, to: opened.mod_revision };
+  return { from: at === 0 ? undefined : opened.mod_revision, to: versions[0].mod_revision };
+}
+
+/** @type {(key: Bytes, opened: KeyValue, pane: Pane) => Promise<HTMLElement>} */
+export async function historyView(key, opened, pane) {
   const { params, signal, link } = pane;
+  const { newest, deletedAt } = positive(params.rev) ? await lastVersion(key, opened, signal) : { newest: opened };
   const first = await olderVersions(key, newest, PAGE - 1, signal);
   const versions = [newest, ...first.versions];
+  const { from, to } = await firstChoice(key, opened, versions, signal);
   /** @type {Choice} */
-  const choice = {
-    from: positive(params.from) ?? versions[1]?.mod_revision,
-    to: positive(params.to) ?? newest.mod_revision,
-  };
+  const choice = { from: positive(params.from) ?? from, to: positive(params.to) ?? to };
   const list = h("div", { class: "versions", tabindex: -1 });
   const difference = h("div", { class: "difference" });
   const nextSignal = successive(signal);
@@ -87,7 +96,8 @@ export async function historyView(key, newest, pane) {
     );
     const last = end === "limit" ? button("Show older", older) : ENDS[end];
     const footer = h("footer", { class: "more" }, last, end === "created" && deletionsLink(key, pane));
-    fill(list, rows, error !== undefined && errorNotice(error), footer);
+    const deletion = deletedAt !== undefined && h("p", { class: "more" }, `Deleted at revision ${deletedAt}.`);
+    fill(list, deletion, rows, error !== undefined && errorNotice(error), footer);
   }
 
   async function older() {

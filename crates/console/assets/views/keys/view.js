@@ -53,8 +53,8 @@ export function view(initial, signal) {
     const pane = { params, signal: nextSignal(), changed, link: (target) => href("keys", { q: params.q, ...target }) };
     // The link that was followed is about to disappear, and the keyboard should continue from here.
     if (detail.contains(document.activeElement)) detail.focus({ preventScroll: true });
-    const ofPrefix = params.tab === "deleted" ? deletedPane : prefixPane;
-    load(detail, pane.signal, () => (key ? keyPane(key, pane) : ofPrefix(prefix ?? q, pane)));
+    const read = params.tab === "deleted" ? deletedPane : key ? keyPane : prefixPane;
+    load(detail, pane.signal, () => read(key || (prefix ?? q), pane));
   }
 
   /** @param {SubmitEvent} event */
