@@ -209,6 +209,27 @@ test("HTML, control characters and invalid UTF-8 stay text, and survive an edit"
   });
 });
 
+test("keys and values that differ only in white space look different", async () => {
+  await client.putAll(["a", "a ", "a\u00a0"].map((name) => [`/blank/${name}`, "v"]));
+  await at("#/keys?prefix=/blank/", async (page) => {
+    await treeItem(page, "a\\x20").waitFor();
+    await row(page, "a\\x20").waitFor();
+    assert.deepEqual(await page.locator(".detail tbody a").allTextContents(), ["a", "a\\x20", "a\\u{a0}"]);
+    for (const [old, next, expected] of [
+      ["abc", "abc\n", ["abc", "abc↵"]],
+      ["abc\n", "abd", ["abc↵", "abd"]],
+      ["abc", "abc\ndef", ["abc", "abc↵", "def"]],
+      ["abc", "abc \t", ["abc", "abc·→"]],
+      ["abc", "abd", ["abc", "abd"]],
+    ]) {
+      const [from, to] = [await client.put("/blank/a", old), await client.put("/blank/a", next)];
+      await visit(page, `#/keys?key=/blank/a&tab=history&from=${from}&to=${to}`);
+      await see(page, `Revision ${from} → ${to}`);
+      assert.deepEqual(await page.locator(".diff-line > :last-child").allTextContents(), expected);
+    }
+  });
+});
+
 test("a value and a key of 1.5 MB are shown in parts", async () => {
   const large = Array.from({ length: 15_000 }, (_, i) => `line ${i} `.padEnd(99, "x")).join("\n");
   await client.put("/large/value", large);

@@ -60,11 +60,14 @@ test("any key survives its display, its URL and hex", () => {
     "=",
     "#",
     " ",
+    "\u00a0",
   ];
   const pieces = [...texts.map(bytes.fromText), "\xff", "\xc3", "\x80", "\xed\xa0\x80", "\xf4\x90"];
   for (let i = 0; i < 3000; i++) {
     const key = word(pieces, 8);
     assert.equal(bytes.parseKey(bytes.showKey(key)), key);
+    assert.equal(bytes.parseKey(bytes.shortKey(key)), key);
+    assert.doesNotMatch(bytes.shortKey(key), /^\s|\s$|\u00a0/);
     assert.doesNotMatch(bytes.showKey(key), /[\p{Cc}\p{Cf}\ufffd]/u);
     assert.equal(parse(new URL(href("keys", { key }), "http://localhost").hash).params.key, key);
     assert.equal(bytes.fromHex(bytes.toHex(key)), key);

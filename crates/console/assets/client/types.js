@@ -57,7 +57,7 @@
  */
 /**
  * @typedef {{op: "equal" | "delete" | "insert", old: number | null, new: number | null,
- *   parts: {text: string, changed: boolean}[]}} DiffLine
+ *   parts: {text: string, changed: boolean}[], has_line_feed: boolean}} DiffLine
  */
 /**
  * @typedef {{identical: boolean, secret: boolean, added: number, removed: number, truncated: boolean,

@@ -15,6 +15,9 @@ const NOT_ASCII = new RegExp(
 /** Characters that are invisible, or that reorder the text around them. */
 const UNPRINTABLE = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
 
+/** A space at either end, any other kind of space, and characters that are drawn as nothing. */
+const UNSEEN_BLANK = /^ | $|[^\S ]|\p{Default_Ignorable_Code_Point}/gu;
+
 /** @type {(base64: string | undefined) => Bytes} */
 export const fromBase64 = (base64) => atob(base64 ?? "");
 
@@ -70,10 +73,10 @@ export const visible = (text) => text.replace(UNPRINTABLE, (c) => (c === "\n" ||
 export const label = (text) => text.replace(UNPRINTABLE, escapeCharacter);
 
 /**
- * The name of a user or role. White space at its ends is escaped too, since another client can create such a name.
+ * The name of a user or role. Blanks that would make it look like another name are escaped too.
  * @param {string} name
  */
-export const showName = (name) => label(name).replace(/^\s|\s$/g, escapeCharacter);
+export const showName = (name) => label(name).replace(UNSEEN_BLANK, escapeCharacter);
 
 /**
  * Bytes as UTF-8 text, with `\xNN` for each byte that is not part of a character.
@@ -88,11 +91,11 @@ export const lossyText = (bytes) => bytes.replace(NOT_ASCII, (found) => toText(f
 export const showKey = (key) => label(lossyText(key.replaceAll("\\", "\\\\")));
 
 /**
- * `showKey`, with the middle of a long key left out.
+ * A key as lists show it: with the escapes of `showName`, and without the middle of a long key.
  * @param {Bytes} key
  */
 export const shortKey = (key) =>
-  key.length > 240 ? `${showKey(key.slice(0, 160))}…${showKey(key.slice(-60))}` : showKey(key);
+  showName(key.length > 240 ? `${showKey(key.slice(0, 160))}…${showKey(key.slice(-60))}` : showKey(key));
 
 /**
  * Reads a typed key, with the escapes `\xNN`, `\u{N}` and `\\`. Any other backslash stands for itself.

@@ -31,7 +31,40 @@ function shorten(text, kept) {
 }
 
 /** @param {DiffLine} line */
-function marked({ op, parts }) {
+const textOf = ({ parts }) => parts.map(({ text }) => text).join("");
+
+/** @type {(title: string, symbols: string) => HTMLElement} */
+const blank = (title, symbols) => h("mark", { title }, symbols);
+
+/**
+ * Whether the line has a line feed that its counterpart in the other value lacks.
+ * @type {(line: DiffLine, lines: DiffLine[]) => boolean}
+ */
+function differsInLineFeed(line, lines) {
+  const last = lines.findLast(({ op }) => op !== line.op && op !== "equal");
+  if (line.op === "equal" || !line.has_line_feed || !last || last.has_line_feed) return false;
+  return line === lines.findLast(({ op }) => op === line.op) || textOf(line) === textOf(last);
+}
+
+/**
+ * The parts without the spaces and tabs at the end of a changed line, and symbols for those.
+ * @type {(line: DiffLine) => [DiffLine["parts"], HTMLElement | false]}
+ */
+function splitBlanks(line) {
+  const text = textOf(line);
+  let end = text.length;
+  while (line.op !== "equal" && text.length - end < LINE_CHARACTERS && /[ \t]/.test(text[end - 1] ?? "")) end--;
+  const symbols = text.slice(end).replaceAll(" ", "·").replaceAll("\t", "→");
+  const parts = line.parts.map((part) => {
+    const kept = part.text.slice(0, end);
+    end -= kept.length;
+    return { ...part, text: kept };
+  });
+  return [parts.filter((part) => part.text), symbols !== "" && blank("White space at the end of the line", symbols)];
+}
+
+/** @type {(op: DiffLine["op"], parts: DiffLine["parts"]) => HTMLElement[]} */
+function marked(op, parts) {
   const isLong = parts.reduce((sum, { text }) => sum + text.length, 0) > LINE_CHARACTERS;
   return parts.map(({ text, changed }) => {
     const isContext = isLong && !changed && (op === "equal" || parts.length > 1);
@@ -39,16 +72,18 @@ function marked({ op, parts }) {
   });
 }
 
-/** @param {DiffLine} line */
-const row = (line) =>
-  h(
+/** @type {(line: DiffLine, index: number, lines: DiffLine[]) => HTMLElement} */
+function row(line, _, lines) {
+  const [parts, blanks] = splitBlanks(line);
+  return h(
     "div",
     { class: `diff-line ${line.op}` },
     h("span", { class: "gutter" }, String(line.old ?? "")),
     h("span", { class: "gutter" }, String(line.new ?? "")),
     h("span", { class: "sign" }, SIGNS[line.op]),
-    h("span", {}, marked(line)),
+    h("span", {}, marked(line.op, parts), blanks, differsInLineFeed(line, lines) && blank("Line feed", "↵")),
   );
+}
 
 /** @param {Diff} diff */
 function render({ identical, hunks, added, removed, truncated }) {

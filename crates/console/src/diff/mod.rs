@@ -55,6 +55,8 @@ pub struct Line {
     pub new: Option<usize>,
     /// Its text, without the line feed.
     pub parts: Vec<Part>,
+    /// False only for the last line of a value that does not end with a line feed.
+    pub has_line_feed: bool,
 }
 
 /// A piece of a line.
@@ -172,5 +174,6 @@ fn line(change: InlineChange<'_, str>) -> Line {
         old: change.old_index().map(|index| index + 1),
         new: change.new_index().map(|index| index + 1),
         parts: change.values().iter().filter_map(part).collect(),
+        has_line_feed: change.values().iter().any(|it| it.1.ends_with('\n')),
     }
 }
