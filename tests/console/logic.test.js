@@ -5,7 +5,7 @@ import { test } from "node:test";
 import { childOf, listChildren } from "../../crates/console/assets/client/listing.js";
 import { Position } from "../../crates/console/assets/client/watch.js";
 import * as bytes from "../../crates/console/assets/lib/bytes.js";
-import { EventLog, EVENTS_MAX, KEY_BYTES_MAX } from "../../crates/console/assets/lib/events.js";
+import { EventLog, EVENTS_MAX, KEY_BYTES_MAX, SEARCHED_BYTES } from "../../crates/console/assets/lib/events.js";
 import { href, parse } from "../../crates/console/assets/lib/route.js";
 import { covers, fromRequest, keySpan, prefixSpan, union } from "../../crates/console/assets/lib/spans.js";
 import { squarify } from "../../crates/console/assets/lib/squarify.js";
@@ -126,6 +126,8 @@ test("the log of events is bounded in entries and in bytes", () => {
   assert.deepEqual([log.entries.length, log.received], [EVENTS_MAX, 3 * EVENTS_MAX]);
   assert.equal(log.entries.at(-1).key, `key ${3 * EVENTS_MAX - 1}`);
   assert.ok(log.entries.every(({ preview }) => preview.length < 200));
+  log.add([event("large", "v".repeat(3 * SEARCHED_BYTES))], 0);
+  assert.equal(log.entries.at(-1).head.length, SEARCHED_BYTES);
   for (let i = 0; i < 10; i++) log.add([event("k".repeat(KEY_BYTES_MAX / 4), "")], 0);
   assert.equal(log.entries.length, 4);
 });

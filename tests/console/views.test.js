@@ -93,6 +93,32 @@ test("a watch shows changes, filters, pauses, and misses nothing while its tab i
   await at("#/watch?prefix=/live/", body, { refused: [/^400 \/v3\/kv\/range/] });
 });
 
+test("a filter searches beyond the preview and names its limits, and the sidebar returns to the watch", () =>
+  at("#/watch?prefix=/filter/", async (page) => {
+    const filter = page.getByLabel("Filter events");
+    await see(page, /^Live$/);
+    await client.put("/filter/near", `${"x".repeat(4000)} needle`);
+    await filter.fill("needle");
+    await row(page, "/filter/near").waitFor();
+    await filter.fill("absent");
+    await see(page, "No event matches.");
+
+    await client.put("/filter/far", `${"x".repeat(5000)} absent`);
+    await client.put("/filter/secrets/db", "absent");
+    await see(page, /only the first 4 KiB of a value, and no Secret, so 2 more events may match/);
+    assert.equal(await page.getByText("No event matches.").count(), 0);
+    await filter.fill("needle");
+    await see(page.locator("footer"), "2 more events may match");
+
+    await click(page, "Leases", "link");
+    await see(page, LEASE.hex);
+    await client.put("/filter/meanwhile", "needle");
+    await click(page, "Live watch", "link");
+    await row(page, "/filter/meanwhile").waitFor();
+    assert.deepEqual(await page.locator("tbody a").allTextContents(), ["/filter/meanwhile", "/filter/near"]);
+    assert.match(page.url(), /#\/watch\?prefix=\/filter\/&filter=needle$/);
+  }));
+
 test("a lease counts down, and lists its keys", () =>
   at("#/leases", async (page) => {
     const timer = row(page, LEASE.hex).getByRole("timer");

@@ -1,6 +1,6 @@
-// The newest events of a watch, within fixed bounds. Of a value, only a preview is kept.
+// The newest events of a watch, within fixed bounds. Of a value, only the beginning is kept.
 
-import { fromBase64, label, lossyText, shortKey } from "./bytes.js";
+import { fromBase64, label, lossyText, showKey } from "./bytes.js";
 
 /** @import { WatchEvent } from "../client/types.js" */
 /** @import { Bytes } from "./bytes.js" */
@@ -8,15 +8,17 @@ import { fromBase64, label, lossyText, shortKey } from "./bytes.js";
  * @typedef {object} Entry
  * @property {"Create" | "Update" | "Delete"} type
  * @property {Bytes} key
- * @property {string} name
  * @property {string} revision
  * @property {number} time When the page received it.
  * @property {number} size
  * @property {string} preview
+ * @property {Bytes} head What a filter searches of the value.
+ * @property {string} [text] All that a filter searches. It is made on first use.
  */
 
 export const EVENTS_MAX = 1000;
 export const KEY_BYTES_MAX = 4 << 20;
+export const SEARCHED_BYTES = 4096;
 const PREVIEW_BYTES = 120;
 
 /**
@@ -36,15 +38,27 @@ function kindOf(head) {
 export const maybeSecret = (key, value) =>
   key.includes("/secrets/") || kindOf(value) === "Secret" || /"kind"\s*:\s*"Secret"/.test(value);
 
-/** @type {(key: Bytes, value: Bytes) => string} */
-export function preview(key, value) {
+/** @param {Bytes} bytes */
+const oneLine = (bytes) => label(lossyText(bytes).replace(/\s+/g, " "));
+
+/** @param {Bytes} value */
+function preview(value) {
   // Joining the characters copies them. A slice would keep the whole value in memory.
   const head = [...value.slice(0, PREVIEW_BYTES)].join("");
-  if (maybeSecret(key, value)) return "Secret, hidden";
   if (head.startsWith("k8s:enc:")) return "Encrypted";
   if (head.startsWith("k8s\0")) return `${kindOf(head)} in protobuf`;
   if (head.startsWith("\xd9\xd9\xf7")) return "CBOR";
-  return label(lossyText(head).replace(/\s+/g, " "));
+  return oneLine(head);
+}
+
+/**
+ * Whether the event has all of the words, which are in lower case.
+ * @type {(entry: Entry, words: string[]) => boolean}
+ */
+export function matches(entry, words) {
+  const { type, key, preview, head } = entry;
+  const text = () => (entry.text ??= `${type} ${showKey(key)} ${preview} ${oneLine(head)}`.toLowerCase());
+  return words.every((word) => text().includes(word));
 }
 
 export class EventLog {
@@ -58,14 +72,17 @@ export class EventLog {
     this.received += events.length;
     for (const { type, kv } of events.slice(-EVENTS_MAX)) {
       const [key, value] = [fromBase64(kv.key), fromBase64(kv.value)];
+      const isSecret = maybeSecret(key, value);
+      // Decoding again makes a copy, as `preview` does.
+      const head = isSecret ? "" : fromBase64(kv.value?.slice(0, Math.ceil(SEARCHED_BYTES / 3) * 4));
       this.entries.push({
         type: type === "DELETE" ? "Delete" : kv.version === "1" ? "Create" : "Update",
         key,
-        name: shortKey(key),
         revision: kv.mod_revision,
         time,
         size: value.length,
-        preview: value && preview(key, value),
+        preview: value && (isSecret ? "Secret, hidden" : preview(value)),
+        head: head.slice(0, SEARCHED_BYTES),
       });
       this.#keyBytes += key.length;
       while (this.entries.length > EVENTS_MAX || this.#keyBytes > KEY_BYTES_MAX) {

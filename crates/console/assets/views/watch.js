@@ -4,7 +4,7 @@ import { identity, mayRead } from "../client/identity.js";
 import { follow, Position } from "../client/watch.js";
 import { parseKey, shortKey, showKey } from "../lib/bytes.js";
 import { fill, h, patch } from "../lib/dom.js";
-import { EventLog, EVENTS_MAX } from "../lib/events.js";
+import { EventLog, matches, SEARCHED_BYTES } from "../lib/events.js";
 import { clock, counted, integer, size } from "../lib/format.js";
 import { go, href, remember } from "../lib/route.js";
 import { prefixOf, prefixSpan } from "../lib/spans.js";
@@ -19,6 +19,7 @@ import { table } from "../parts/table.js";
  * @typedef {object} Watch What outlasts the view.
  * @property {EventLog} log
  * @property {Position} position
+ * @property {Bytes} [filter]
  * @property {HTMLElement} gap Says what was missed.
  * @property {{entries: Entry[], received: number}} [frozen] What is shown during a pause.
  */
@@ -70,15 +71,30 @@ const eventTable = (entries) =>
     entries,
   );
 
-/** @type {(prefix: Bytes, filterText: string, signal: AbortSignal) => HTMLElement} */
+/**
+ * Says where a filter may have missed its words. `others` are the events that do not match.
+ * @type {(others: Entry[], dropped: number) => string}
+ */
+function filterLimits(others, dropped) {
+  const partial = others.filter(({ head, size }) => head.length < size).length;
+  const values = `The filter reads only the first ${size(SEARCHED_BYTES)} of a value, and no Secret`;
+  return [
+    partial > 0 && `${values}, so ${counted(partial, "more event")} may match.`,
+    dropped > 0 && `The filter cannot search ${counted(dropped, "older event")} that the page has dropped.`,
+  ]
+    .filter(Boolean)
+    .join(" ");
+}
+
+/** @type {(prefix: Bytes, filterText: Bytes | undefined, signal: AbortSignal) => HTMLElement} */
 function eventsCard(prefix, filterText, signal) {
   const filter = input({
     type: "search",
     placeholder: "Filter events",
     "aria-label": "Filter events",
-    value: filterText,
+    value: showKey(filterText ?? ""),
   });
-  const watch = resume(prefix);
+  const watch = Object.assign(resume(prefix), { filter: filterText });
   const [summary, body] = [h("div", { class: "actions" }), h("div")];
   const pause = button("Pause", togglePause);
   let state = status("Connecting", "neutral");
@@ -104,22 +120,20 @@ function eventsCard(prefix, filterText, signal) {
   }
 
   function draw() {
-    const { entries } = watch.frozen ?? watch.log;
-    const words = filter.value.toLowerCase().split(" ");
-    const matching = entries.filter(({ type, name, preview }) => {
-      const text = `${type} ${name} ${preview}`.toLowerCase();
-      return words.every((word) => text.includes(word));
-    });
+    const { entries, received } = watch.frozen ?? watch.log;
+    const words = filter.value.toLowerCase().split(" ").filter(Boolean);
+    const matching = entries.filter((entry) => matches(entry, words));
+    const others = entries.filter((entry) => !matches(entry, words));
+    const limits = words.length ? filterLimits(others, received - entries.length) : "";
     drawSummary();
     if (!entries.length)
       return patch(body, empty("watch", "Waiting for changes.", "Each write to this prefix appears here."));
-    if (!matching.length) return patch(body, empty("search", "No event matches.", "Change or clear the filter."));
-    const bound = `Showing the newest ${ROWS}. The filter searches the newest ${integer(EVENTS_MAX)}.`;
-    patch(
-      body,
-      eventTable(matching.slice(-ROWS).reverse()),
-      matching.length > ROWS && h("footer", { class: "more" }, bound),
-    );
+    if (!matching.length) {
+      const title = limits ? "Nothing matches in what was searched." : "No event matches.";
+      return patch(body, empty("search", title, limits || "Change or clear the filter."));
+    }
+    const bounds = matching.length > ROWS ? `Showing the newest ${ROWS}. ${limits}` : limits;
+    patch(body, eventTable(matching.slice(-ROWS).reverse()), bounds && h("footer", { class: "more" }, bounds));
   }
 
   /** @type {import("../client/watch.js").Listener} */
@@ -149,7 +163,8 @@ function eventsCard(prefix, filterText, signal) {
     },
   };
   filter.oninput = () => {
-    remember("watch", { prefix, filter: parseKey(filter.value) || undefined });
+    watch.filter = parseKey(filter.value) || undefined;
+    remember("watch", { prefix, filter: watch.filter });
     draw();
   };
   draw();
@@ -182,7 +197,11 @@ function eventsCard(prefix, filterText, signal) {
 export function view(params, signal, login) {
   login.addEventListener("abort", forgetWatches);
   const readable = identity.readable.flatMap((span) => prefixOf(span) ?? []);
-  const prefix = params.prefix ?? readable[0] ?? "";
+  // The sidebar's link has no prefix, and returns to the watch that was open last.
+  const [lastPrefix, last] = (params.prefix === undefined && [...watches].at(-1)) || [];
+  const prefix = params.prefix ?? lastPrefix ?? readable[0] ?? "";
+  const filter = params.filter ?? last?.filter;
+  if (last) remember("watch", { prefix, filter });
   const chosen = input({ class: "mono", placeholder: "All keys", "aria-label": "Prefix", value: showKey(prefix) });
   /** @param {SubmitEvent} event */
   const onsubmit = (event) => {
@@ -197,7 +216,7 @@ export function view(params, signal, login) {
   );
   const choices = readable.slice(0, 8).map((each) => linkButton(shortKey(each), href("watch", { prefix: each })));
   const body = mayRead(prefixSpan(prefix))
-    ? eventsCard(prefix, showKey(params.filter ?? ""), signal)
+    ? eventsCard(prefix, filter, signal)
     : empty("lock", "You may not read all of this prefix.", "Watch a prefix that your roles grant.", choices);
   return { content: [pageHeader("Live watch", "Changes under a prefix, as they happen.", form), body] };
 }
