@@ -53,6 +53,22 @@ test("usage has a treemap to click into, the load, and quotas with their headroo
   });
 });
 
+test("usage shows a new prefix while it is open, unless a prefix was chosen", () => {
+  const body = async (page) => {
+    const [busiest, sizes] = ["Busiest prefixes", "Sizes"].map((name) => page.getByRole("table", { name }));
+    const load = () => Promise.all([client.put("/flood/1", "v"), client.get("/app/small/1")]);
+    await row(sizes, "large/").waitFor();
+    await until("the new prefix", () => load().then(() => row(busiest, "/flood/").count()));
+    // The sizes are read every 30 s, which is also the timeout of a request.
+    await page.clock.fastForward(20_000);
+    await row(sizes, "flood/").waitFor();
+    await click(sizes, "app/", "link");
+    await until("the chosen prefix", () => load().then(() => row(busiest, "/app/small/").count()));
+    assert.equal(await page.getByText("flood").count(), 0);
+  };
+  return at("#/usage", body, { prepare: (page) => page.clock.install() });
+});
+
 test("a watch shows changes, filters, pauses, and misses nothing while its tab is hidden", async () => {
   const body = async (page) => {
     await see(page, /^Live$/);

@@ -13,12 +13,15 @@ import { childLink } from "./treemap.js";
 /** @param {number | undefined} perSecond */
 const rate = (perSecond) => (!perSecond ? muted("0") : perSecond < 0.1 ? "<0.1" : compact(perSecond));
 
-const idle = () => empty("overview", "No recent requests.", "Each member counts only its own clients.");
+const idle = (title = "No recent requests.") => empty("overview", title, "Each member counts only its own clients.");
 
-/** @type {(name: string, column: string, rows: Rates[] | undefined) => HTMLElement} */
-export function ratesTable(name, column, all = []) {
-  const rows = all.filter((row) => row.reads || row.writes || row.watch_events);
-  if (!rows.length) return idle();
+/** @param {Rates} rates */
+export const isBusy = ({ reads, writes, watch_events: events }) => Boolean(reads || writes || events);
+
+/** @type {(name: string, column: string, rows: Rates[] | undefined, isChosen: boolean) => HTMLElement} */
+export function ratesTable(name, column, all = [], isChosen) {
+  const rows = all.filter(isBusy);
+  if (!rows.length) return idle(isChosen ? "No recent requests under this prefix." : undefined);
 
   return table(
     name,

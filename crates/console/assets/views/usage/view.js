@@ -9,11 +9,11 @@ import { counted, integer, size } from "../../lib/format.js";
 import { href } from "../../lib/route.js";
 import { card, linkButton, pageHeader, pathLinks } from "../../parts/controls.js";
 import { empty, live, load, notice } from "../../parts/states.js";
-import { clientsTable, ratesTable } from "./load.js";
+import { clientsTable, isBusy, ratesTable } from "./load.js";
 import { quotasView } from "./quotas.js";
 import { sizesView } from "./treemap.js";
 
-/** @import { Sizes } from "../../client/types.js" */
+/** @import { Replies, Sizes } from "../../client/types.js" */
 /** @import { Bytes } from "../../lib/bytes.js" */
 
 const ROWS = 8;
@@ -39,6 +39,21 @@ async function locate(chosen, signal) {
   }
 }
 
+/**
+ * The load under the chosen prefix. Without a choice, it descends towards the prefix whose sizes are shown, but only
+ * while that leaves no load out. Reads can flood a prefix that has no keys.
+ * @type {(chosen: Bytes | undefined, shown: Bytes, signal: AbortSignal) => Promise<Replies["rusd/usage/activity"]>}
+ */
+async function readActivity(chosen, shown, signal) {
+  for (let prefix = chosen ?? ""; ;) {
+    const activity = await call("rusd/usage/activity", { prefix: toBase64(prefix), limit: ROWS }, signal);
+    const [only, ...others] = activity.children?.filter(isBusy) ?? [];
+    const child = fromBase64(only?.prefix);
+    if (others.length || only?.is_key || child.length <= prefix.length || !shown.startsWith(child)) return activity;
+    prefix = child;
+  }
+}
+
 /** @type {(prefix: Bytes, sizes: Sizes) => HTMLElement} */
 function sizesCard(prefix, sizes) {
   const { keys, bytes, history_bytes: history } = sizes.total ?? {};
@@ -58,18 +73,19 @@ function sizesCard(prefix, sizes) {
 
 /** @type {(chosen: Bytes | undefined, signal: AbortSignal) => Promise<HTMLElement[]>} */
 async function sections(chosen, signal) {
-  const [prefix, first] = await locate(chosen, signal);
-  const fresh = [first];
+  let located = await locate(chosen, signal);
+  const fresh = [located];
+  const isChosen = Boolean(chosen);
   return [
-    live(signal, 30_000, async () => sizesCard(prefix, fresh.pop() ?? (await readSizes(prefix, signal)))),
+    live(signal, 30_000, async () => sizesCard(...(located = fresh.pop() ?? (await locate(chosen, signal))))),
     live(signal, 5000, async () => {
-      const activity = await call("rusd/usage/activity", { prefix: toBase64(prefix), limit: ROWS }, signal);
+      const activity = await readActivity(chosen, located[0], signal);
       const perSecond = `per second, on ${await sourceOf(activity, signal)}`;
       return h(
         "div",
         { class: "columns" },
-        card("Busiest prefixes", perSecond, ratesTable("Busiest prefixes", "Prefix", activity.children)),
-        card("Hottest keys", perSecond, ratesTable("Hottest keys", "Key", activity.hot_keys)),
+        card("Busiest prefixes", perSecond, ratesTable("Busiest prefixes", "Prefix", activity.children, isChosen)),
+        card("Hottest keys", perSecond, ratesTable("Hottest keys", "Key", activity.hot_keys, isChosen)),
       );
     }),
     live(signal, 5000, async () => {
