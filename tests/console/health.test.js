@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { click, launch, see, signIn, withPage } from "./support/browser.js";
+import { click, launch, row, see, signIn, withPage } from "./support/browser.js";
 import { base64, nextAddress, startCluster, startProxy, until } from "./support/servers.js";
 
 let browser;
@@ -21,6 +21,7 @@ test("a full quota and a rate limit change the verdict, and a dead endpoint leav
     for (let i = 0; i < 5; i++) await assert.rejects(client.put("/slow/2", "v"));
     await click(page, "Overview", "link");
     await see(page, "Requests are failing or at risk");
+    await see(page.locator(".headline"), "writes that add to it are refused");
     await see(page, 'The quota of prefix "/full/" is full');
     await see(page, 'The rate limit of prefix "/slow/" rejected 5 requests');
     await see(page, "Put calls (ResourceExhausted)");
@@ -29,6 +30,32 @@ test("a full quota and a rate limit change the verdict, and a dead endpoint leav
     await click(page, "Overview", "link");
     await see(page, "The state of the cluster is unknown");
     assert.doesNotMatch(await page.locator(".verdict").innerText(), /0 of 0|Keys|Not set up/);
+  });
+});
+
+test("a full database is the verdict for every user, until its remedy is followed", async (t) => {
+  const { url, client, stop } = await startCluster({ flags: ["--quota-backend-bytes=4194304"] });
+  t.after(stop);
+  await client.addUser("app", []);
+  const root = await client.enableAuth();
+  const fill = async () => {
+    for (let i = 0; i < 100; i++) await root.put("/large", "v".repeat(500_000));
+  };
+  await assert.rejects(fill, /database space exceeded/);
+  await withPage(browser, { url: `${url}/ui/` }, async (page) => {
+    for (const user of ["app", "root"]) {
+      await signIn(page, user);
+      await see(page.locator(".headline"), "The cluster refuses writes");
+      await see(page.locator(".verdict"), /Delete keys, compact.*--quota-backend-bytes.*etcdctl alarm disarm/);
+      await see(row(page, "solo"), "NOSPACE");
+      assert.doesNotMatch(await page.locator(".headline").innerText(), /healthy/);
+      if (user === "app") await click(page, "Sign out");
+    }
+    const { header } = await root.call("kv/deleterange", { key: base64("/large") });
+    await root.call("kv/compaction", { revision: header.revision, physical: true });
+    await root.call("maintenance/alarm", { action: "DEACTIVATE", memberID: header.member_id, alarm: "NOSPACE" });
+    await root.put("/small", "v");
+    await see(page.locator(".headline"), "1 of 1 member healthy");
   });
 });
 

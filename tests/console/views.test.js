@@ -211,13 +211,3 @@ test("every view is accessible in dark and in a narrow window", () => {
   };
   return at("", body, { colorScheme: "dark", viewport: { width: 360, height: 740 } });
 });
-
-test("an alarm shows as the reason why the cluster needs attention", async () => {
-  const { header } = await client.call("maintenance/status");
-  await client.call("maintenance/alarm", { action: "ACTIVATE", memberID: header.member_id, alarm: "NOSPACE" });
-  await at("", async (page) => {
-    await see(page, "The cluster needs attention");
-    await see(page.locator(".verdict"), "NOSPACE");
-    await see(row(page, NAME), "NOSPACE");
-  });
-});
