@@ -1,10 +1,23 @@
 // Clusters of three: rusd while members fail, and etcd through `rusdctl console`.
 
 import assert from "node:assert/strict";
+import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { click, launch, row, see, signIn, treeItem, visit, withPage } from "./support/browser.js";
 import { pod } from "./support/kubernetes.js";
-import { base64, Client, ETCD, passwordOf, startCluster, startProxy, until } from "./support/servers.js";
+import {
+  base64,
+  Client,
+  ETCD,
+  nextAddress,
+  passwordOf,
+  run,
+  RUSD,
+  scratch,
+  startCluster,
+  startProxy,
+  until,
+} from "./support/servers.js";
 
 const names = ["m1", "m2", "m3"];
 
@@ -51,6 +64,50 @@ test("open pages follow the death of the leader, and then of their own member", 
       await see(page, "3 of 3 members healthy");
     }),
   );
+});
+
+test("a standby's lag is shown in seconds, and grows while it is down", async (t) => {
+  const { url, client, settings, stop } = await startCluster();
+  t.after(stop);
+  const host = nextAddress();
+  const [own, peer] = [`http://${host}:23790`, `http://${host}:23800`];
+  await client.call("cluster/member/add", { peerURLs: [peer], isLearner: true });
+  const standby = run(RUSD, [
+    "--name=standby",
+    `--data-dir=${join(scratch, host)}`,
+    ...["listen-client-urls", "advertise-client-urls"].map((flag) => `--${flag}=${own}`),
+    ...["listen-peer-urls", "initial-advertise-peer-urls"].map((flag) => `--${flag}=${peer}`),
+    `--initial-cluster=${settings["initial-cluster"]},standby=${peer}`,
+    "--initial-cluster-state=existing",
+  ]);
+  t.after(standby.stop);
+  await withPage(browser, { url: `${url}/ui/` }, async (page) => {
+    const lag = (text) => row(page.getByRole("table", { name: "Members" }), text).locator("td:nth-child(5)");
+    await see(lag(/Healthy\s*Standby/), /^\d+\.\d s$/);
+    assert.match(await lag("solo").innerText(), /^\d+$/);
+    await standby.stop();
+    await client.put("missed", "v");
+    await see(lag(/Unreachable\s*Standby/), /^([3-9]|\d\d+)\.\d s$/);
+  });
+});
+
+test("a write that rusdctl could not send is not said to be possibly applied", async (t) => {
+  const { members, client, stop } = await startCluster();
+  const proxy = startProxy(members);
+  t.after(() => Promise.all([proxy.stop(), stop()]));
+  await client.put("k", "old");
+  await withPage(browser, { url: `${await proxy.nextUrl()}#/keys?key=k`, refused: [/^503 /] }, async (page) => {
+    const dialog = page.getByRole("dialog");
+    await click(page, "Edit");
+    await stop();
+    // rusdctl has then noticed that its connection is closed.
+    await see(page, "may be out of date");
+    const response = page.waitForResponse("**/v3/kv/txn");
+    await click(dialog, "Save");
+    assert.equal((await (await response).json()).reason, "not-applied");
+    await see(dialog, "The request could not be served.");
+    assert.doesNotMatch(await dialog.innerText(), /may have been applied/);
+  });
 });
 
 test("rusdctl console logs in again when a restarted member has forgotten the token", async (t) => {
