@@ -191,9 +191,19 @@ async fn a_member_serves_only_probes_until_it_has_enabled_authentication() {
         "{readiness}"
     );
     assert_eq!(server.http_status("/livez"), 200);
-    let mut console = TcpStream::connect(server.client_url.trim_start_matches("http://")).unwrap();
-    console.write_all(b"GET /ui/ HTTP/1.0\r\n\r\n").unwrap();
-    let others = [send(&server, "kv/put", "", &key()), console];
+    let get = |path: &str| {
+        let mut stream =
+            TcpStream::connect(server.client_url.trim_start_matches("http://")).unwrap();
+        let request = format!("GET {path} HTTP/1.0\r\nhost: localhost\r\n\r\n");
+        stream.write_all(request.as_bytes()).unwrap();
+        stream
+    };
+    let console = std::io::read_to_string(get("/ui/api/config")).unwrap();
+    assert!(
+        console.contains(" 503 ") && console.contains(WAITS),
+        "{console}"
+    );
+    let others = [send(&server, "kv/put", "", &key()), get("/version")];
     assert!(
         connect(&server.client_url)
             .await

@@ -3,7 +3,9 @@
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { rmSync } from "node:fs";
+import { connect } from "node:net";
 import { dirname, join } from "node:path";
+import { text } from "node:stream/consumers";
 import { after, before, test } from "node:test";
 import { promisify } from "node:util";
 import { click, launch, row, see, setHidden, signIn, visit, withPage } from "./support/browser.js";
@@ -156,5 +158,33 @@ test("a lost quorum is named with its remedy, above the view and in a failed wri
     await click(page, "Close");
     await visit(page, "#/overview");
     await see(page.locator(".verdict"), "quorum");
+  });
+});
+
+test("a member that restarts without a quorum says whom it waits for, and serves no call", async (t) => {
+  const { url, client, members, start, stop } = await startCluster({ names: ["m1", "m2"] });
+  t.after(stop);
+  await client.put("k", "stored");
+  const refused = [/^ERR_/, /^503 /];
+  const reason = /serves no client yet\..*no connection to m2 at http.*Start or reconnect the other members/;
+  await withPage(browser, { url: `${url}/ui/#/keys`, refused }, async (open) => {
+    await see(open, "1 key");
+    await stop();
+    start();
+    await see(open, reason);
+
+    // A call behind a request for a page is not answered either.
+    const { hostname, port, host } = new URL(url);
+    const range = `POST /v3/kv/range HTTP/1.1\r\nHost: ${host}\r\nContent-Length: 14\r\n\r\n{"key":"aw=="}`;
+    const socket = connect(port, hostname);
+    socket.write(`GET /ui/icon.svg HTTP/1.1\r\nHost: ${host}\r\n\r\n${range}`);
+    assert.deepEqual((await text(socket)).match(/HTTP\/1\.1 \d+/g), ["HTTP/1.1 200"]);
+
+    await withPage(browser, { url: `${url}/ui/#/keys?key=k`, refused }, async (page) => {
+      await see(page, reason);
+      members[1].start();
+      await see(page, "stored");
+    });
+    await open.getByText("out of date").waitFor({ state: "detached" });
   });
 });

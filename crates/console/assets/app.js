@@ -3,16 +3,17 @@
 import { keepIdentity } from "./client/contact.js";
 import { ApiError, callOnce, credentials } from "./client/http.js";
 import { identity, loadIdentity } from "./client/identity.js";
-import { fill } from "./lib/dom.js";
-import { successive } from "./lib/poll.js";
+import { fill, h, patch } from "./lib/dom.js";
+import { sleep, successive } from "./lib/poll.js";
 import { hasEdits } from "./parts/dialog.js";
-import { failure, loading, notice } from "./parts/states.js";
+import { errorNotice, failure, loading, notice } from "./parts/states.js";
 import { shell } from "./shell.js";
 import { endLogin, gate, loginPage, renewLogin, sessionPage } from "./views/login.js";
 
 const FIRST_ANSWER_MS = 3000;
 /** A start that is quicker than this shows no page of its own. */
 const QUICK_START_MS = 500;
+const RETRY_MS = 2000;
 
 const root = document.getElementById("app") ?? document.body;
 const nextSignal = successive(new AbortController().signal);
@@ -58,10 +59,25 @@ async function startSession(token) {
   else signOut();
 }
 
+/** While the member waits after its start, this shows the reason and asks again. */
+async function readConfig() {
+  const reason = h("div", { class: "stack" });
+  for (const signal = nextSignal(); ; await sleep(RETRY_MS, signal)) {
+    try {
+      return await callOnce("api/config");
+    } catch (error) {
+      // An operator may restart the member to end its wait.
+      if (!(error instanceof ApiError && error.waitReason) && !reason.isConnected) throw error;
+      patch(reason, errorNotice(error));
+      if (!reason.isConnected) showGate(gate("Waiting for the cluster", reason));
+    }
+  }
+}
+
 async function start() {
   const token = new URLSearchParams(location.search).get("token");
   if (token) history.replaceState(null, "", location.pathname + location.hash);
-  identity.config = await callOnce("api/config");
+  identity.config = await readConfig();
   identity.authEnabled = identity.config.auth_enabled;
   if (identity.config.mode === "server") return identity.config.auth_enabled ? signOut() : open();
   if (!token) return showGate(sessionPage(startSession));

@@ -19,7 +19,9 @@ mod media;
 pub mod progress;
 mod routes;
 
-pub use routes::{Config, Mode, Warning, is_console_path, needs_login, read_json, serve};
+pub use routes::{
+    Config, Mode, Warning, is_console_path, needs_login, read_json, serve, serve_file,
+};
 
 /// A response of the console.
 pub type Response = http::Response<http_body_util::Full<bytes::Bytes>>;

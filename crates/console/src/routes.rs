@@ -78,12 +78,19 @@ pub async fn serve<B>(request: Request<B>, config: &Config, accepts_gzip: bool) 
 where
     B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>>,
 {
-    let is_get = [Method::GET, Method::HEAD].contains(request.method());
     let outcome = match request.uri().path() {
         "/ui/api/decode" => compute(request, decoded).await,
         "/ui/api/diff" => compute(request, compared).await,
-        _ if !is_get => Err(refusal(Code::Unimplemented, "Method Not Allowed")),
-        "/ui/api/config" => json(config),
+        "/ui/api/config" if is_get(&request) => json(config),
+        _ => return serve_file(&request, accepts_gzip),
+    };
+    outcome.unwrap_or_else(|error| errors::response(&error))
+}
+
+/// The part of [`serve`] that needs no state of a member: the embedded files.
+pub fn serve_file<B>(request: &Request<B>, accepts_gzip: bool) -> Response {
+    let outcome = match request.uri().path() {
+        _ if !is_get(request) => Err(refusal(Code::Unimplemented, "Method Not Allowed")),
         "/ui" => Ok(redirect(request.uri().query())),
         path => {
             let name = path.strip_prefix("/ui/").filter(|name| !name.is_empty());
@@ -93,6 +100,10 @@ where
         }
     };
     outcome.unwrap_or_else(|error| errors::response(&error))
+}
+
+fn is_get<B>(request: &Request<B>) -> bool {
+    [Method::GET, Method::HEAD].contains(request.method())
 }
 
 /// The location is relative, so that it works behind a proxy that adds a prefix.

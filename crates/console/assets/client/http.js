@@ -14,6 +14,7 @@ export const Code = {
 };
 
 const TIMEOUT_MS = 30_000;
+/** A member that waits for a quorum after its start answers only GET. */
 const GET_PATHS = ["api/config", "api/leader"];
 /** @type {Record<number, string | undefined>} */
 const PROXY_REASONS = { 413: "size", 502: "network", 503: "network", 504: "network" };
@@ -30,6 +31,11 @@ export class ApiError extends Error {
   get needsLogin() {
     const isStale = /user name is empty|revision of auth store is old|invalid auth token/.test(this.message);
     return !this.reason && (this.code === Code.unauthenticated || isStale);
+  }
+
+  /** Why the member has started but does not serve, if that is the error. */
+  get waitReason() {
+    return /^this member serves no client yet: (.*)/s.exec(this.message)?.[1];
   }
 
   /** Whether rusdctl has given up because its own password is wrong. Only its restart helps. */

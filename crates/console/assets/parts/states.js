@@ -28,11 +28,12 @@ export const notice = (tone, title, ...rest) =>
     h("div", {}, h("strong", {}, title), " ", ...rest),
   );
 
+const QUORUM_REMEDY =
+  "Start or reconnect the other members. If most are lost for good, follow the runbook “Recovering from quorum loss”.";
+
 export const NO_LEADER = {
   title: "This member has no leader.",
-  advice:
-    "The cluster has lost its quorum, or this member is cut off from it. Start or reconnect the other members. " +
-    "If most are lost for good, follow the runbook “Recovering from quorum loss”.",
+  advice: `The cluster has lost its quorum, or this member is cut off from it. ${QUORUM_REMEDY}`,
 };
 
 export const NO_SPACE = {
@@ -84,6 +85,10 @@ export function explain(error) {
   }
   if (error.reason === "session") return say("This session has ended.", "Open the newest URL that rusdctl printed.");
   if (error.reason === "read-only") return say("The console is read-only.", "Start rusdctl without --read-only.");
+  if (error.waitReason) {
+    const remedy = error.waitReason.includes("no connection to") ? ` ${QUORUM_REMEDY}` : "";
+    return say("This member serves no client yet.", `Reason: ${label(error.waitReason).replace(/\.$/, "")}.${remedy}`);
+  }
   if (error.isLockedOut) {
     const advice = "Stop `rusdctl console`, and start it again with the current password.";
     return say("The password of rusdctl’s user was changed, or the user was deleted.", advice);

@@ -74,7 +74,7 @@ pub struct Reserve {
     /// Apart from `waiting`, so that only a probe can evict a probe.
     probing: Arc<Guests>,
     logged: Seldom,
-    /// While it is true, only probes are served.
+    /// While it is true, only probes and the console's pages are served.
     is_held: watch::Sender<bool>,
 }
 
@@ -174,7 +174,8 @@ impl Reserve {
         let first = io.fill_buf().await.ok().filter(|it| !it.is_empty())?;
         let is_probe =
             self.probes == Probes::All || first.strip_prefix(b"GET ").is_some_and(is_probe);
-        if !is_probe {
+        // A member that waits answers the console's pages with the reason, and closes that connection.
+        if !is_probe && !first.starts_with(b"GET /ui") {
             self.is_held.subscribe().wait_for(|it| !it).await.ok()?;
         }
         Some((Box::new(io), is_probe))

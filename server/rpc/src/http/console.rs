@@ -1,33 +1,58 @@
 //! The web console at `/ui/`.
 
+use super::health::Waiting;
 use super::origins::HOST_REMEDY;
 use super::{Body, Origins, gateway, metrics};
 use crate::grpc::relay::Link;
-use http::{Request, Response, StatusCode};
+use http::header::CONNECTION;
+use http::{HeaderValue, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use rusd_api::{Context, Peer, Rpc};
 use rusd_console::{Config, Mode, Warning, guard};
 use rusd_doctor::observed::Exposure;
 use rusd_json::errors;
-use rusd_proto::EtcdError;
+use rusd_proto::{Code, EtcdError};
 use std::sync::Arc;
 
+/// `member` is the error until the member serves clients.
 pub(super) async fn answer(
     request: Request<Incoming>,
-    context: &Context,
+    member: Result<&Context, &Waiting>,
     origins: &Origins,
     peer: &Arc<Peer>,
 ) -> Response<Body> {
-    let is_own = |name: &str| origins.is_own_name(name, peer, Some(context));
-    let mut response = match guard::check(&request, is_own) {
-        Ok(()) => match serve(request, context, origins, peer).await {
+    let known = member.map_or_else(|it| it.opened.get().map(Arc::as_ref), Some);
+    let is_own = |name: &str| origins.is_own_name(name, peer, known);
+    let mut response = match (guard::check(&request, is_own), member) {
+        (Ok(()), Ok(context)) => match serve(request, context, origins, peer).await {
             Ok(response) => response,
             Err(error) => errors::response(&error),
         },
-        Err(refusal) => refusal.response(HOST_REMEDY),
+        (Ok(()), Err(waiting)) => serve_while_waiting(&request, waiting),
+        (Err(refusal), _) => refusal.response(HOST_REMEDY),
     };
     guard::protect(response.headers_mut());
+    if member.is_err() {
+        // The browser's next request needs a new connection, which waits if it is a call of the gateway.
+        let close = HeaderValue::from_static("close");
+        response.headers_mut().insert(CONNECTION, close);
+    }
     response
+}
+
+/// Serves the static files, and refuses the console's API with the reason that `/readyz` gives without a login.
+fn serve_while_waiting(request: &Request<Incoming>, waiting: &Waiting) -> Response<Body> {
+    if !request.uri().path().starts_with("/ui/api/") {
+        return rusd_console::serve_file(request, metrics::prefers_gzip(request.headers()));
+    }
+    let reasons = Vec::from_iter(waiting.reason().into_iter().chain(waiting.lack_of_quorum()));
+    let reason = match reasons.is_empty() {
+        true => "it is still starting".to_owned(),
+        false => reasons.join("; "),
+    };
+    // The page recognizes this text.
+    let message = format!("this member serves no client yet: {reason}");
+    errors::response(&errors::refusal(Code::Unavailable, message))
 }
 
 async fn serve(

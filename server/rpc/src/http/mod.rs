@@ -134,11 +134,9 @@ impl Http {
                 return sent(refusal, call);
             }
             // `--cors` does not apply here: no other site may use the console.
-            if self.serves_console()
-                && rusd_console::is_console_path(request.uri().path())
-                && let Some(api) = self.api.get()
-            {
-                let response = console::answer(request, api.context(), &self.origins, &client.peer);
+            if self.serves_console() && rusd_console::is_console_path(request.uri().path()) {
+                let member = self.api.get().map(|api| api.context()).ok_or(&self.waiting);
+                let response = console::answer(request, member, &self.origins, &client.peer);
                 return sent(Box::pin(response).await, call);
             }
             let origin = request.headers().get(http::header::ORIGIN).cloned();
