@@ -147,8 +147,9 @@ func TestUndeleteWritesBackWhatItHasShown(t *testing.T) {
 	scrape := string(h.Need(io.ReadAll(response.Body))(t))
 	rules := h.Need(os.ReadFile(filepath.Join(h.Root(), "packaging", "helm", "files", "alerts.yaml")))(t)
 	names := regexp.MustCompile(`rusd_\w+`).FindAllString(string(rules), -1)
-	equal(t, "metrics in the alert rules", len(names), 34)
+	equal(t, "metrics in the alert rules", len(names), 35)
 	for _, name := range names {
-		equal(t, name, strings.Contains(scrape, "\n"+name), true)
+		// This cluster has no standby. TestRegionalFailover reads that metric in one that has.
+		equal(t, name, strings.Contains(scrape, "\n"+name), name != "rusd_standby_lag_seconds")
 	}
 }
