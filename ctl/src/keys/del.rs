@@ -31,32 +31,28 @@ pub fn command() -> Command {
         ])
 }
 
-/// The question to ask if the range has all keys. Many clusters keep all keys under `/`, so that prefix counts too.
-/// A narrower range never asks, so that a script's behavior does not depend on the other keys.
+/// The question to ask if the range has all keys. Many clusters keep nearly all keys under `/`, so that prefix counts
+/// too. Only the range decides, so that a script's behavior does not depend on the keys.
 fn question(cluster: &Cluster, key: &Bytes, range_end: &Bytes) -> Option<String> {
-    let (zero, has_no_end) = (Bytes::from_static(b"\0"), range_end[..] == *b"\0");
+    let has_no_end = range_end[..] == *b"\0";
     if key[..] > b"/"[..] || !has_no_end && range_end[..] < b"0"[..] {
         return None;
     }
-    let count = |key: &Bytes, range_end: &Bytes| {
-        let request = RangeRequest {
-            range_end: range_end.clone(),
-            ..scan::probe(key, false)
-        };
-        let response = cluster.run(async |client, to| client.range(to, request).await);
-        response.ok().map(|it| it.count)
+    let request = RangeRequest {
+        range_end: range_end.clone(),
+        ..scan::probe(key, false)
     };
     // A user may be allowed to delete keys that it cannot count.
-    let total = count(&zero, &zero);
-    let is_all = *key == zero && has_no_end
-        || total.is_some_and(|it| it > 0 && count(key, range_end) >= total);
-    let found = total.map(|it| format!(" ({it} found)")).unwrap_or_default();
-    is_all.then(|| {
-        format!(
-            "Delete all keys of the cluster at {}{found}?",
-            cluster.connection.url
-        )
-    })
+    let counted = cluster.run(async |client, to| client.range(to, request).await);
+    let found = counted.map_or_else(|_| String::new(), |it| format!(" ({} found)", it.count));
+    let scope = match key[..] == *b"\0" && has_no_end {
+        true => "",
+        false => " in a range that has all of /",
+    };
+    let url = &cluster.connection.url;
+    Some(format!(
+        "Delete all keys of the cluster at {url}{scope}{found}?"
+    ))
 }
 
 pub fn run(args: &ArgMatches) -> Result<ExitCode> {

@@ -59,6 +59,7 @@ func TestDelAsksOnATerminalBeforeItDeletesAllKeys(t *testing.T) {
 		c.set("/a=v")
 		same(t, line, c.onTerminal("$P del "+line).ends(0, ""), "1\r\n")
 	}
-	c.set("/a=v", "other=v")
-	same(t, "a part", c.onTerminal("$P del / --prefix").ends(0, ""), "1\r\n")
+	// An API server keeps this key outside its prefix.
+	c.set("/a=v", "/b=v", "compact_rev_key=5")
+	harness.Check(t, lacks(answered("/ --prefix", "y", 0), "\n2\r\n"))
 }
