@@ -26,6 +26,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint, value_parser};
 use futures_util::stream::{self, StreamExt};
 use plan::Change;
 use render::name;
+use rusd_proto::request::ROOT;
 use source::Source;
 use state::{State, Subject};
 use std::collections::{BTreeMap, BTreeSet};
@@ -168,7 +169,11 @@ pub fn diff(args: &ArgMatches) -> Result<(Vec<u8>, ExitCode)> {
     let settings = &Settings::beside_input(args, is_standard_input(file_of(args)?))?;
     let cluster = &mut Cluster::connect(settings)?;
     let now = source.comparable(read(cluster)?)?;
-    let shown = lines(&source.changes(&now));
+    let mut shown = lines(&source.changes(&now));
+    // `apply` keeps these users, but a check for drift must not pass beside an unknown administrator.
+    let unknown = plan::unnamed(&now.users, &source.file.state.users);
+    let unknown = unknown.filter(|it| args.get_flag("prune") && it != ROOT && now.is_root(it));
+    shown.extend(unknown.map(|it| format!("! user {} has the root role", name(&it))));
     recovery::show_plan(settings, &joined(&shown), false)?;
     print_notes(cluster, &now, &source);
     if let Err(error) = source.check(&now) {
@@ -297,7 +302,10 @@ pub fn apply(args: &ArgMatches) -> Result<(Vec<u8>, ExitCode)> {
         }
     }
     let summary = match left.is_empty() {
-        true => format!("Made {}. The cluster matches the file.", counted(&shown)),
+        true => format!(
+            "Made {}. The cluster matches the file. Passwords were not compared.",
+            counted(&shown)
+        ),
         false => format!(
             "{}The differences above remain. Another client may be changing them: run the command again.",
             joined(&left)

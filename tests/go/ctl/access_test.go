@@ -73,6 +73,9 @@ func TestApplyMakesUsersAndRolesEqualToAFile(t *testing.T) {
 			c.run("get /k/ --user=reader:secret", 2, "authentication failed")
 			asRoot("export --access -o b.toml", 0)
 			asRoot("diff b.toml --prune -w json", 0, `"equal": true`)
+			c.save("admin.toml", "[users.admin]\nroles = ['root']\nno-password = true")
+			asRoot("apply admin.toml --yes", 0, "Passwords were not compared")
+			asRoot("diff b.toml --prune", 1, "! user admin has the root role")
 
 			c.save("b.toml", "[[quotas]]\nprefix = '/a'\nmax-history-bytes = '1MB'\n"+
 				"[[limits]]\nuser = 'app'\nrequests-per-second = 9\nenforce = false\n"+
