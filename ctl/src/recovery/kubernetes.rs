@@ -1,7 +1,8 @@
 //! What `undelete`, `rollback` and `import` need to know about the objects that Kubernetes stores.
 
-use crate::text;
+use crate::{Result, text};
 use rusd_console::decode::{Decoded, decode};
+use rusd_proto::shell;
 use serde_json::Value;
 
 /// The start of a compressed value, as KEP 6264 proposes it.
@@ -30,9 +31,16 @@ pub fn is_object(key: &[u8], value: &[u8]) -> bool {
     key.starts_with(b"/registry/") || starts.iter().any(|it| value.starts_with(it))
 }
 
-/// These providers authenticate the key together with the value.
-pub fn is_bound_to_its_key(value: &[u8]) -> bool {
-    value.starts_with(b"k8s:enc:aesgcm:") || value.starts_with(b"k8s:enc:kms:")
+/// Refuses to move a value from one prefix to another if its encryption authenticates the key too.
+pub fn check_rename(value: &[u8], from: &[u8], to: &[u8]) -> Result<()> {
+    let is_bound = value.starts_with(b"k8s:enc:aesgcm:") || value.starts_with(b"k8s:enc:kms:");
+    match is_bound && from != to {
+        true => Err(format!(
+            "Kubernetes can decrypt this value only under its own key: keep the prefix {}",
+            shell::word(from)
+        )),
+        false => Ok(()),
+    }
 }
 
 /// The namespace in a key of the form `ROOT/RESOURCE/NAMESPACE/NAME`.

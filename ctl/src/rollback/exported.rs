@@ -56,12 +56,7 @@ impl Exported {
         let Some(rest) = kv.key.strip_prefix(&self.from[..]) else {
             return Ok(None);
         };
-        if self.from != self.to && kubernetes::is_bound_to_its_key(&kv.value) {
-            let from = shell::word(&self.from);
-            return Err(format!(
-                "Kubernetes can decrypt this value only under its own key: keep the prefix {from}"
-            ));
-        }
+        kubernetes::check_rename(&kv.value, &self.from, &self.to)?;
         kv.key = [&self.to, rest].concat().into();
         match kv.key.is_empty() {
             true => Err("the key would be empty".into()),

@@ -88,6 +88,7 @@ impl Source {
     /// None if the key is skipped.
     fn translate(&self, mut kv: KeyValue, ttl: Option<i64>) -> Result<Option<KeyValue>> {
         if let Some(to) = &self.to_prefix {
+            kubernetes::check_rename(&kv.value, &self.export.prefix, to)?;
             kv.key = [to, self.export.inner_key(&kv.key)?].concat().into();
         }
         if kv.key.is_empty() {

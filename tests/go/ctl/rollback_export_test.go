@@ -69,6 +69,7 @@ func TestRollbackRefusesAnExportThatDoesNotDescribeThePrefix(t *testing.T) {
 	}
 	c.save("file", exportHeader+exportLines(1, "k8s:enc:aesgcm:v1:first:x")+exportEnd)
 	c.run("rollback /b/ --yes --from-export=file --from-prefix=/a/", 2, "line 2", "keep the prefix /a/")
+	c.run("import file --to-prefix=/b/", 2, "line 2", "keep the prefix /a/")
 	c.run("rollback /a/ --dry-run --from-export=file", 0, "1 to create")
 	c.hasFiles("file")
 	c.has("/a/kept=1", "/b/kept=1")
