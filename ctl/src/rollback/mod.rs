@@ -39,7 +39,7 @@ rusdctl rollback [OPTIONS] <PREFIX> --to-revision <REVISION>
        rusdctl rollback [OPTIONS] <--finish <FILE>|--undo <FILE>>";
 const NOTES: &str = "\
 Without --from or --from-export, the old keys come from the cluster's own history. That also works with etcd.
-A key that has a lease, or had one then, is not written and not compared.
+A key that has a lease, or had one then, is not written and not compared. An export shows that only with --include-leased.
 The exit status is 0 if the prefix is equal at the end, 1 if it differs or you decline, and 2 for a refusal or error.";
 
 #[rustfmt::skip]

@@ -36,7 +36,8 @@ func TestTheMoveRunbookMovesAnApplication(t *testing.T) {
 		}
 	}
 	source.set("/k/forgotten=1")
-	move.Follow("Compare the clusters", "create /shop/forgotten")
+	source.setLeased("/k/forgotten-session")
+	move.Follow("Compare the clusters", "create /shop/forgotten", "/shop/forgotten-session")
 	move.Follow("Clean up")
 	source.has()
 }
