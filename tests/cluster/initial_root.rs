@@ -203,6 +203,10 @@ async fn a_member_serves_only_probes_until_it_has_enabled_authentication() {
         console.contains(" 503 ") && console.contains(WAITS),
         "{console}"
     );
+    // The connection has passed as a probe, and its next request is a call.
+    let pipelined = get("/livez HTTP/1.1\r\nhost: localhost\r\n\r\nPOST /v3/kv/range");
+    let refusal = std::io::read_to_string(pipelined).unwrap();
+    assert!(refusal.ends_with("serves no client yet\n"), "{refusal}");
     let others = [send(&server, "kv/put", "", &key()), get("/version")];
     assert!(
         connect(&server.client_url)

@@ -156,6 +156,10 @@ impl Http {
             } else if is_gateway && let Some(api) = api {
                 self.origins.remove_foreign_cookies(request.headers_mut());
                 gateway::answer(api, request, client, call).await
+            } else if is_gateway {
+                // Only a connection that began with a probe or a page gets here. A new one would wait.
+                let status = StatusCode::SERVICE_UNAVAILABLE;
+                sent(text(status, "this member serves no client yet\n"), call)
             } else {
                 sent(self.route(&request).await, call)
             };
