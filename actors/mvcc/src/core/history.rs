@@ -11,7 +11,7 @@
 //! | the kept history exceeds the quota | the holds, then the pins |
 //! | the disk is short, and has less room than the kept history takes | the same |
 //! | memory is short, and the kept history exceeds [`NEGLIGIBLE_BYTES`] | the same |
-//! | the caller of a physical compaction or a defragmentation has waited for [`WAIT_MS_MAX`] | the same |
+//! | the caller of a physical compaction has waited for [`PHYSICAL_WAIT_MS_MAX`] | the same |
 //!
 //! Each blocked step of the removal ends one group of pins, so no further reader is ended once the condition is gone.
 
@@ -21,9 +21,9 @@ use rusd_messages::Reply;
 use rusd_messages::space::DiskPlan;
 use rusd_state::StateMachine;
 
-/// How long a physical compaction or a defragmentation waits for readers. Its caller then has its response within two
-/// minutes, unless the work itself is slow.
-pub(super) const WAIT_MS_MAX: u64 = 110_000;
+/// How long a physical compaction waits for readers. Its caller then has its response within two minutes, unless the
+/// removal itself is slow.
+const PHYSICAL_WAIT_MS_MAX: u64 = 110_000;
 /// Less history than this cannot be why memory is short, so the end of a backup or a fetch would gain nothing. The
 /// smallest memory limit leaves more between slowing writes down and refusing them.
 const NEGLIGIBLE_BYTES: u64 = 4 << 20;
@@ -54,7 +54,7 @@ impl History {
             Some("the disk nears its reserve")
         } else if self.lacks_memory && kept_bytes > NEGLIGIBLE_BYTES {
             Some("memory use nears --memory-limit")
-        } else if (self.awaited_since_ms).is_some_and(|it| now_ms >= it + WAIT_MS_MAX) {
+        } else if (self.awaited_since_ms).is_some_and(|it| now_ms >= it + PHYSICAL_WAIT_MS_MAX) {
             Some("a physical compaction has waited too long")
         } else {
             None
@@ -128,9 +128,7 @@ impl Core {
             self.machine.sizes().kept_bytes,
             self.hub.holds().quota_bytes(),
         );
-        let is_overdue = self.defragmentations.is_overdue(self.now_ms);
-        let cause = self.history.cause(kept_bytes, quota_bytes, self.now_ms);
-        if let Some(cause) = cause.or(is_overdue.then_some("a defragmentation has waited too long"))
+        if let Some(cause) = self.history.cause(kept_bytes, quota_bytes, self.now_ms)
             && !self.hub.end_compaction_holds()
             && let Some(reader) = self.machine.store_mut().end_slow_reader()
         {

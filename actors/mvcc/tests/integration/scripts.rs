@@ -27,7 +27,6 @@ mod state_machine {
         previous_records_are_read_ahead
         restart_passes_over_what_was_applied
         slow_readers_keep_history_outside_the_quota
-        a_defragmentation_waits_for_slow_readers
         stop_hands_over_what_is_left
         the_compactor_learns_the_revision_at_a_tick
         w_07_a_compaction_keeps_history_for_slow_watchers

@@ -13,7 +13,6 @@
 //! * `needs COMPACTED [OLDEST]`: the hub narrows the hold after a compaction. `quota BYTES`. `held`: the oldest
 //!   revision that clients and that watches can read.
 //! * `reader download|member`: a slow reader pins the state. `readers`: which of them are ended, and the sizes.
-//! * `defragment [gone]`: a request, whose caller waits or is gone. `due`: how many defragmentations begin now.
 //! * `restart`: another core over what the engine has. `bulk KEYS`: the same, silently, with bulk deletes of so many
 //!   keys. `span REVISION`: the bounds of its keys that the hub can look up.
 
@@ -25,7 +24,7 @@ use rusd_messages::mvcc::CommittedEntry;
 use rusd_messages::watch::WatchDemand;
 use rusd_messages::{Index, LeaseId, LiveLeases, MemoryBudget, Pending, Reply, Term};
 use rusd_mvcc::{Core, Effect, Write as EngineWrite};
-use rusd_proto::{ApplyReply, ApplyResult, EtcdError};
+use rusd_proto::{ApplyReply, ApplyResult};
 use rusd_state::StateMachine;
 use rusd_storage::engine::{Engine, Memory};
 use rusd_storage::{CompactionHash, MvccOptions, MvccStore, PinnedView, ReadAt, SlowReader};
@@ -53,7 +52,6 @@ pub struct Runner {
     readers: Vec<(SlowReader, PinnedView)>,
     /// So that the replies are wanted.
     callers: Vec<Pending<ApplyResult>>,
-    defragmenting: Vec<Pending<Result<(), EtcdError>>>,
 }
 
 fn core_over(engine: &Arc<Memory>, leases: &Arc<LiveLeases>, demand: &Arc<WatchDemand>) -> Core {
@@ -83,7 +81,6 @@ impl Runner {
             hash: None,
             readers: Vec::new(),
             callers: Vec::new(),
-            defragmenting: Vec::new(),
         }
     }
 
@@ -313,16 +310,6 @@ impl goldenscript::Runner for Runner {
                 let sizes = self.core.machine().views().load().sizes();
                 let (counted, kept) = (sizes.counted_bytes(), sizes.kept_bytes);
                 writeln!(output, "{counted} bytes count, {kept} are kept")?;
-            }
-            "defragment" => {
-                let (reply, caller) = Reply::channel();
-                self.defragmenting
-                    .extend(words.is_empty().then_some(caller));
-                self.core.request_defragmentation(reply);
-            }
-            "due" => {
-                let due = self.core.due_defragmentations(&mut effects).len();
-                writeln!(output, "{due} defragmentations begin")?;
             }
             "hashed" => {
                 self.hash.take().expect("a hash was asked for").run()?;
