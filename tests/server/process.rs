@@ -450,6 +450,12 @@ async fn log_of_slow_calls() -> Vec<serde_json::Value> {
     client.lease_grant(60, Some(lease)).await.unwrap();
     let compacted = GetOptions::new().with_revision(1);
     client.get("/r/a", Some(compacted)).await.unwrap_err();
+    // A response of this size is read while it is sent.
+    for key in ["/l/1", "/l/2"] {
+        client.put(key, SECRET.repeat(100_000), None).await.unwrap();
+    }
+    let list = GetOptions::new().with_prefix();
+    client.get("/l/", Some(list)).await.unwrap();
     server.terminate();
     let log = server.rest_of_log();
     server.wait();
@@ -493,6 +499,66 @@ async fn g_12_slow_calls_tell_what_whose_and_how_much() {
     };
     let line = line_where(&log, compacted, "an error");
     assert_eq!(line["request content"], r#"key:"/r/a" revision:1"#);
+}
+
+#[tokio::test]
+async fn g_12_a_slow_request_has_a_trace_with_its_steps() {
+    let log = log_of_slow_calls().await;
+    let write = ["admission", "process raft request"];
+    let agreement = "agreement among raft nodes before linearized reading";
+    let read = ["admission", agreement, "read the keys"];
+    for (request, operation, detail, names) in [
+        (
+            r#"key:"/r/a" value_size:6"#,
+            "put",
+            "{req_size:14; response_revision:2; }",
+            &write[..],
+        ),
+        (RANGE, "range", "response_revision:2; }", &read),
+        (TXN, "transaction", "{read_only:false; ", &write),
+        (READ_ONLY_TXN, "transaction", "{read_only:true; ", &read),
+        (
+            r#"key:"/r/a""#,
+            "delete_range",
+            "response_revision:4; }",
+            &write,
+        ),
+        ("revision:2", "compact", "{req_size:2; }", &write),
+        (
+            "ttl:60 id:000000000000002a",
+            "lease_grant",
+            "{req_size:4; }",
+            &write,
+        ),
+    ] {
+        let shows = |line: &serde_json::Value| line["msg"] == "trace" && line["request"] == request;
+        let line = line_where(&log, shows, request);
+        let text = |field: &str| line[field].as_str().unwrap();
+        assert_eq!((text("level"), text("operation")), ("info", operation));
+        assert!(text("detail").contains(detail), "{line}");
+        assert!(
+            text("duration").ends_with('s') && text("start") <= text("end"),
+            "{line}"
+        );
+        assert!(
+            line["trace_id"].is_u64() && line["step_count"] == names.len(),
+            "{line}"
+        );
+        for (at, name) in names.iter().enumerate() {
+            let step = line["steps"][at].as_str().unwrap();
+            assert!(
+                step.starts_with(&format!("'{name}'  (duration: ")),
+                "{line}"
+            );
+        }
+    }
+    let list = r#"key:"/l/" range_end:"/l0""#;
+    let of_list = |line: &&serde_json::Value| line["msg"] == "trace" && line["request"] == list;
+    let counts = Vec::from_iter(log.iter().filter(of_list).map(|it| &it["step_count"]));
+    assert_eq!(counts, [3]);
+    let has_failed = |line: &serde_json::Value| line["msg"] == "trace" && line["error"].is_string();
+    let line = line_where(&log, has_failed, "an error");
+    assert_eq!(line["request"], r#"key:"/r/a" revision:1"#);
 }
 
 #[tokio::test]

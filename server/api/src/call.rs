@@ -8,6 +8,7 @@ use super::consensus::Consensus;
 use super::observe::metrics::RpcCounters;
 use super::observe::observed::Observed;
 use super::observe::slow::{Asked, Call};
+use super::observe::steps::Steps;
 use super::observe::usage::StreamMeter;
 use super::rpcs::Rpc;
 use super::timeouts::until;
@@ -34,20 +35,32 @@ impl<M: Message + 'static> Encoded for M {
 
 impl Api {
     /// Answers a call with one request and one response. `asked` is what the log shows of it if it is slow.
-    ///
-    /// A frequent call pins `answer` first. Passed by value, it is held twice in a future that is copied for each call.
-    ///
-    /// This is compiled for each call, so all that does not depend on the types is in functions that are not generic.
-    pub(super) async fn unary<T: Encoded>(
+    pub(super) fn unary<T: Encoded>(
         &self,
         rpc: Rpc,
         caller: &Caller,
         asked: impl Asked,
         answer: impl Future<Output = Result<T, EtcdError>>,
+    ) -> impl Future<Output = Result<T, EtcdError>> {
+        self.unary_in_steps(rpc, caller, asked, None, answer)
+    }
+
+    /// The same, with the steps that `answer` notes.
+    ///
+    /// A frequent call pins `answer` first. Passed by value, it is held twice in a future that is copied for each call.
+    ///
+    /// This is compiled for each call, so all that does not depend on the types is in functions that are not generic.
+    pub(super) async fn unary_in_steps<T: Encoded>(
+        &self,
+        rpc: Rpc,
+        caller: &Caller,
+        asked: impl Asked,
+        steps: Option<&Steps>,
+        answer: impl Future<Output = Result<T, EtcdError>>,
     ) -> Result<T, EtcdError> {
         let _open = self.count_unary_call();
-        let mut call = Call::start(self, rpc, caller, &asked);
-        let mut observed = Observed::new(self.context(), caller);
+        let mut call = Call::start(self, rpc, caller, &asked, steps);
+        let mut observed = Observed::new(self.context(), caller, steps);
         let answer = match self.lets_in(rpc, caller, &asked, &mut observed).await {
             Err(error) => Err(error),
             Ok(()) => until(|| caller.deadline, pin!(answer))
@@ -81,7 +94,7 @@ impl Api {
         let counters = RpcCounters::of(rpc);
         counters.start(&caller.api_version);
         let started = Instant::now();
-        let mut observed = Observed::new(self.context(), caller);
+        let mut observed = Observed::new(self.context(), caller, None);
         let opened = match self.lets_in(rpc, caller, &asked, &mut observed).await {
             Ok(()) => open.await,
             Err(error) => Err(error),

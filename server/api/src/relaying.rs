@@ -214,7 +214,7 @@ impl Api {
 
     /// Writes the audit record of a local call whose caller a peer has rejected.
     pub fn audit_denial(&self, rpc: Rpc, caller: &Caller, denial: &EtcdError) {
-        let mut observed = Observed::new(&self.context, caller);
+        let mut observed = Observed::new(&self.context, caller, None);
         let _denied_anyway = observed.begin(rpc, &());
         observed.end(Err(denial));
     }

@@ -34,6 +34,15 @@ func (c *collector) Export(ctx context.Context, request *otlp.ExportTraceService
 			for _, a := range append(s.Attributes, resource.Resource.Attributes...) {
 				text += fmt.Sprintf(" %s=%s", a.Key, a.Value.GetStringValue())
 			}
+			text += " steps="
+			since := s.StartTimeUnixNano
+			for _, e := range s.Events {
+				if micros := e.Attributes[0].Value.GetIntValue(); uint64(micros) == (e.TimeUnixNano-since)/1000 {
+					text += e.Name + ";"
+				}
+				since = e.TimeUnixNano
+			}
+			text += fmt.Sprint(" whole=", since == s.EndTimeUnixNano)
 			c.spans <- text + fmt.Sprint(" tenant=", metadata.ValueFromIncomingContext(ctx, "tenant"))
 		}
 	}
@@ -68,7 +77,8 @@ func TestACallJoinsTheTraceOfItsClient_O19(t *testing.T) {
 		h.Need(m.client.Put(ctx, flags, "secret"))(t)
 	}
 	contains(t, next(), "etcdserverpb.KV/Put SPAN_KIND_SERVER trace="+trace+" parent="+parent+" id-bytes=8 timed=true",
-		`etcd.request=key:"01" value_size:6 service.instance.id=one service.name=etcd`)
+		`etcd.request=key:"01" value_size:6 service.instance.id=one service.name=etcd`,
+		"steps=admission;process raft request; whole=true")
 }
 
 func TestTracesBeginByTheRateAndNeedNoCollector_O19(t *testing.T) {
@@ -96,7 +106,7 @@ func TestACollectorOnASocketRejectsSpans_O19(t *testing.T) {
 	}))(t)
 	t.Cleanup(s.Close)
 	await(t, "over quota", func() string { return read(s.LogPath()) })
-	contains(t, <-c.spans, " zone=z tenant=[a,b]")
+	contains(t, <-c.spans, " zone=z ", " tenant=[a,b]")
 	response := h.Need(http.Get(s.ClientURL + "/metrics"))(t)
 	defer response.Body.Close()
 	_, dropped, _ := strings.Cut(string(h.Need(io.ReadAll(response.Body))(t)), "\nrusd_trace_spans_dropped_total ")

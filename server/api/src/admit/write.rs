@@ -6,6 +6,7 @@ use super::beside_etcd::Wrapped;
 use super::fairness::Weight;
 use super::quota::Quota;
 use crate::auth::Authorizer;
+use crate::observe::steps::Steps;
 use crate::proposal::Proposal;
 use crate::services::cluster::Cluster;
 use crate::services::lease;
@@ -22,6 +23,7 @@ impl Api {
         &self,
         caller: &Caller,
         mut request: W,
+        steps: &Steps,
     ) -> Result<W::Reply, EtcdError> {
         let (auth, kind) = (Authorizer::of(&self.context), request.kind());
         let rule = |may: &Rights<'_>| kind.check_rights(may);
@@ -52,7 +54,9 @@ impl Api {
         let footprint = self.check_footprint(kind)?;
         let (weight, changes) = request.prepare(self)?;
         let weight = weight.plus(footprint.rewritten_bytes);
-        let mut reply = self.propose_in_turn(caller, &who, weight, request).await?;
+        let mut reply = self
+            .propose_in_turn(caller, &who, weight, request, steps)
+            .await?;
         W::undo(changes, &mut reply);
         Ok(reply)
     }

@@ -4,5 +4,7 @@ pub mod durations;
 pub mod metrics;
 pub(super) mod observed;
 pub mod slow;
+pub mod steps;
+mod throttle;
 pub mod traces;
 pub(crate) mod usage;

@@ -1,6 +1,7 @@
 //! A call as the audit log and traces see it. With both off this costs a look at each.
 
 use crate::observe::slow::Asked;
+use crate::observe::steps::Steps;
 use crate::observe::traces::{self, Span};
 use crate::services::list::List;
 use crate::{Caller, Context, Rpc, Service};
@@ -14,15 +15,17 @@ use std::any::Any;
 pub(crate) struct Observed<'a> {
     context: &'a Context,
     caller: &'a Caller,
+    steps: Option<&'a Steps>,
     entry: Option<Box<Entry<'static>>>,
     span: Option<Box<Span>>,
 }
 
 impl<'a> Observed<'a> {
-    pub(crate) fn new(context: &'a Context, caller: &'a Caller) -> Self {
+    pub(crate) fn new(context: &'a Context, caller: &'a Caller, steps: Option<&'a Steps>) -> Self {
         Self {
             context,
             caller,
+            steps,
             entry: None,
             span: None,
         }
@@ -78,7 +81,7 @@ impl<'a> Observed<'a> {
             entry.end(outcome, || self.user());
         }
         if let Some(span) = self.span.take() {
-            span.end(outcome.code, outcome.error);
+            span.end(outcome.code, outcome.error, self.steps);
         }
     }
 }
@@ -92,7 +95,8 @@ impl Drop for Observed<'_> {
     }
 }
 
-fn success(response: &dyn Any) -> Outcome<'static> {
+/// The revision that a request for keys has made or read at.
+pub(super) fn revision_of(response: &dyn Any) -> Option<i64> {
     macro_rules! header_of {
         ($($kind:ident)*) => {
             None$(.or_else(|| response.downcast_ref::<pb::$kind>()?.header))*
@@ -101,9 +105,13 @@ fn success(response: &dyn Any) -> Outcome<'static> {
     let header =
         header_of!(RangeResponse PutResponse DeleteRangeResponse TxnResponse LeaseRevokeResponse);
     let header = header.or_else(|| response.downcast_ref::<List>()?.listing.fields.header);
+    header.map(|header| header.revision)
+}
+
+fn success(response: &dyn Any) -> Outcome<'static> {
     let txn = response.downcast_ref::<pb::TxnResponse>();
     Outcome {
-        revision: header.map(|header| header.revision),
+        revision: revision_of(response),
         succeeded: txn.map(|txn| txn.succeeded),
         ..Outcome::OK
     }

@@ -3,6 +3,9 @@
 
 use crate::call::Encoded;
 use crate::observe::metrics::RpcCounters;
+use crate::observe::observed::revision_of;
+use crate::observe::steps::{Steps, Traced};
+use crate::observe::throttle::Throttle;
 use crate::rpcs::Rpc;
 use crate::services::list::List;
 use crate::{Api, Caller};
@@ -15,7 +18,6 @@ use rusd_proto::{Code, EtcdError};
 use std::any::Any;
 use std::fmt::Display;
 use std::num::NonZero;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tracing::warn;
 
@@ -95,45 +97,10 @@ impl Asked for Described {
 }
 
 /// Slow calls that are logged in one second. In a flood all calls are slow, and logging each would slow them further.
-const WARNINGS_PER_SECOND_MAX: u32 = 100;
+static WARNINGS: Throttle = Throttle::new(100);
 
 /// The error in the log line of a call that was dropped.
-const GAVE_UP: &str = "the caller gave up";
-
-static WARNINGS: Mutex<Warnings> = Mutex::new(Warnings::NONE);
-
-/// The count of the warnings about slow calls.
-struct Warnings {
-    second_ends: Option<Instant>,
-    logged: u32,
-    omitted: u64,
-}
-
-impl Warnings {
-    const NONE: Self = Self {
-        second_ends: None,
-        logged: 0,
-        omitted: 0,
-    };
-
-    /// None if this warning is to be omitted. Otherwise, how many were omitted since the last one.
-    fn take() -> Option<u64> {
-        let mut warnings = WARNINGS.lock().unwrap_or_else(PoisonError::into_inner);
-        warnings.take_at(Instant::now())
-    }
-
-    fn take_at(&mut self, now: Instant) -> Option<u64> {
-        if self.second_ends.is_none_or(|ends| now >= ends) {
-            (self.second_ends, self.logged) = (Some(now + Duration::from_secs(1)), 0);
-        }
-        if self.logged == WARNINGS_PER_SECOND_MAX {
-            self.omitted += 1;
-            return None;
-        }
-        self.logged += 1;
-        Some(std::mem::take(&mut self.omitted))
-    }
-}
+pub(crate) const GAVE_UP: &str = "the caller gave up";
 
 /// A unary call under way. When it ends it is counted, and logged if it was slow; also when the client gave up.
 /// gRPC servers in Go count what they try to send, so an error counts as a message.
@@ -143,6 +110,7 @@ pub(crate) struct Call<'a> {
     counters: &'static RpcCounters,
     caller: &'a Caller,
     asked: &'a dyn Asked,
+    steps: Option<&'a Steps>,
     started: Instant,
     /// `--warning-unary-request-duration`.
     slow_after: Duration,
@@ -150,7 +118,13 @@ pub(crate) struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    pub(crate) fn start(api: &'a Api, rpc: Rpc, caller: &'a Caller, asked: &'a dyn Asked) -> Self {
+    pub(crate) fn start(
+        api: &'a Api,
+        rpc: Rpc,
+        caller: &'a Caller,
+        asked: &'a dyn Asked,
+        steps: Option<&'a Steps>,
+    ) -> Self {
         let counters = RpcCounters::of(rpc);
         counters.start(&caller.api_version);
         Self {
@@ -159,6 +133,7 @@ impl<'a> Call<'a> {
             counters,
             caller,
             asked,
+            steps,
             started: Instant::now(),
             slow_after: api.context().limits.tunable.load().warning_unary_request,
             ended: false,
@@ -170,10 +145,30 @@ impl<'a> Call<'a> {
         self.ended = true;
         self.count(answer.map_or_else(EtcdError::code, |_| Code::Ok));
         let took = self.count_usage(answer.map(Some));
+        if took > self.api.context.limits.warning_apply {
+            match answer {
+                // The records of a list have yet to be read. Its job logs the trace.
+                Ok(response) if (response as &dyn Any).is::<List>() => {}
+                Ok(response) => self.trace(took, revision_of(response), None),
+                Err(error) => self.trace(took, None, Some(&error.to_string())),
+            }
+        }
         match answer {
             _ if !self.is_told(took) => {}
             Ok(response) => self.tell(took, count(response), response.encoded_bytes(), None),
             Err(error) => self.tell(took, 0, 0, Some(&error.to_string())),
+        }
+    }
+
+    fn trace(&self, took: Duration, revision: Option<i64>, error: Option<&str>) {
+        if let Some(steps) = self.steps {
+            let traced = Traced {
+                caller: self.caller,
+                asked: self.asked,
+                revision,
+                error,
+            };
+            steps.log(self.started, took, &traced);
         }
     }
 
@@ -215,7 +210,7 @@ impl<'a> Call<'a> {
                 )
             };
         }
-        match (took > self.slow_after).then(Warnings::take).flatten() {
+        match (took > self.slow_after).then(|| WARNINGS.take()).flatten() {
             Some(omitted) => tell!(warn, NonZero::new(omitted)),
             None => tell!(debug, None::<u64>),
         }
@@ -229,6 +224,9 @@ impl Drop for Call<'_> {
         }
         self.count(Code::Canceled);
         let took = self.count_usage(Ok(None));
+        if took > self.api.context.limits.warning_apply {
+            self.trace(took, None, Some(GAVE_UP));
+        }
         if self.is_told(took) {
             self.tell(took, 0, 0, Some(GAVE_UP));
         }
@@ -277,6 +275,11 @@ impl<'a> SlowRange<'a> {
     /// Logs nothing, because another value times the rest of the range.
     pub(crate) fn hand_over(&mut self) {
         self.request = None;
+    }
+
+    /// How long the range has taken so far, if that is too long. None while it waits for the client.
+    pub(crate) fn time_if_slow(&self) -> Option<Duration> {
+        self.request.and(over(*self.slow_after, self.started))
     }
 
     /// Waits for the client. That time does not count, also if the client gives up meanwhile.
@@ -344,7 +347,7 @@ fn warn_read(
     response: Result<String, &impl Display>,
 ) {
     operations::count_slow_apply();
-    let Some(omitted) = Warnings::take() else {
+    let Some(omitted) = WARNINGS.take() else {
         return;
     };
     warn!(
@@ -362,20 +365,4 @@ fn warn_read(
 /// How long it took, if that was too long.
 fn over(slow_after: Duration, started: Instant) -> Option<Duration> {
     Some(started.elapsed()).filter(|took| *took > slow_after)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn warnings_above_the_rate_are_counted_in_the_next_one() {
-        let (mut warnings, now) = (Warnings::NONE, Instant::now());
-        assert_eq!((0..130).filter_map(|_| warnings.take_at(now)).count(), 100);
-        let later = now + Duration::from_secs(1);
-        assert_eq!(
-            [(); 2].map(|()| warnings.take_at(later)),
-            [Some(30), Some(0)]
-        );
-    }
 }

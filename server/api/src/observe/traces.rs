@@ -3,13 +3,14 @@
 //! As in etcd, a call with a W3C `traceparent` is sampled if its parent is, and any other by the configured rate.
 //! Spans wait in a bounded queue for their exporter, `rpc::otlp`; no call waits for the collector.
 
+use super::steps::{Spent, Steps};
 use crate::{Caller, Rpc};
 use prometheus::IntCounter;
 use rusd_messages::metrics::counter;
 use rusd_proto::{Code, EtcdError};
 use std::num::NonZero;
 use std::sync::{LazyLock, OnceLock};
-use std::time::SystemTime;
+use std::time::{Instant, SystemTime};
 
 /// Spans that may wait, as in OpenTelemetry's own libraries.
 const QUEUED_SPANS_MAX: usize = 2048;
@@ -92,6 +93,10 @@ pub struct Span {
     pub code: Code,
     /// The text of its error, or nothing.
     pub error: String,
+    /// Its steps in their order, from `started` on. Most calls that name no key have none.
+    pub steps: Vec<Spent>,
+    /// `started`, on the clock of the steps.
+    begun: Instant,
 }
 
 /// Switches tracing on for the process. Spans that have ended come out of the receiver.
@@ -111,7 +116,11 @@ pub fn is_on() -> bool {
 }
 
 /// The span of a call that begins now, if it is sampled.
-pub fn begin(rpc: Rpc, caller: &Caller, request: impl FnOnce() -> String) -> Option<Box<Span>> {
+pub(super) fn begin(
+    rpc: Rpc,
+    caller: &Caller,
+    request: impl FnOnce() -> String,
+) -> Option<Box<Span>> {
     let tracer = TRACER.get()?;
     let trace_id = match caller.trace {
         Some(parent) => parent.is_sampled.then_some(parent.trace_id),
@@ -129,13 +138,22 @@ pub fn begin(rpc: Rpc, caller: &Caller, request: impl FnOnce() -> String) -> Opt
         ended: now,
         code: Code::Ok,
         error: String::new(),
+        steps: Vec::new(),
+        begun: Instant::now(),
     }))
 }
 
 impl Span {
     /// Hands it to the exporter.
-    pub fn end(mut self: Box<Self>, code: Code, error: Option<&EtcdError>) {
-        self.ended = SystemTime::now();
+    pub(super) fn end(
+        mut self: Box<Self>,
+        code: Code,
+        error: Option<&EtcdError>,
+        steps: Option<&Steps>,
+    ) {
+        let took = self.begun.elapsed();
+        self.ended = self.started + took;
+        self.steps = steps.map_or_else(Vec::new, |it| it.spent(self.begun, took));
         self.code = code;
         self.error = error.map(ToString::to_string).unwrap_or_default();
         if TRACER

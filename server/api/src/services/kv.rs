@@ -6,6 +6,7 @@ use crate::cold_reads;
 use crate::consensus::Consensus;
 use crate::context::Versions;
 use crate::observe::slow::{self, Described};
+use crate::observe::steps::{self, Operation, Steps};
 use crate::observe::usage::{CountedRange, Usage};
 use crate::reading::{Readers, Step};
 use crate::services::keys_only;
@@ -29,7 +30,7 @@ impl Api {
         caller: &Caller,
         request: pb::RangeRequest,
     ) -> Result<pb::RangeResponse, EtcdError> {
-        let context = self.context();
+        let (context, steps) = (self.context(), &Steps::of(Operation::Range));
         let answer = pin!(async {
             if context.status.raft.is_learner() && !request.serializable {
                 return Err(EtcdError::LearnerUnsupported);
@@ -39,13 +40,13 @@ impl Api {
             let mut slow = slow::SlowRange::start(&context.limits.warning_apply, &request);
             let kv = Kv::of(context);
             let answer = kv
-                .read_up_to_date(caller, &request, &self.policies, &self.usage)
+                .read_up_to_date(caller, &request, &self.policies, &self.usage, steps)
                 .await;
             slow.end(answer.as_ref());
             timed.end(answer.is_ok());
             answer
         });
-        self.unary(Rpc::Range, caller, request.clone(), answer)
+        self.unary_in_steps(Rpc::Range, caller, request.clone(), Some(steps), answer)
             .await
     }
 
@@ -59,8 +60,10 @@ impl Api {
         self.streaming_for(Rpc::RangeStream, caller, request.clone(), async {
             validate::range_stream(&request)?;
             let kv = Kv::of(&self.context);
+            // As in etcd, no trace of a stream is logged.
+            let steps = Steps::of(Operation::Range);
             let (who, _) = kv
-                .admit(caller, &request, &self.policies, &self.usage)
+                .admit(caller, &request, &self.policies, &self.usage, &steps)
                 .await?;
             if range::is_plain(&request) {
                 return Ok(Chunks::paged(context, caller, who, request));
@@ -78,8 +81,10 @@ impl Api {
         request: pb::PutRequest,
     ) -> Result<pb::PutResponse, EtcdError> {
         let asked = Described::new(&request, 1);
-        let answer = pin!(self.write(caller, request));
-        self.unary(Rpc::Put, caller, asked, answer).await
+        let steps = &Steps::of(Operation::Put);
+        let answer = pin!(self.write(caller, request, steps));
+        self.unary_in_steps(Rpc::Put, caller, asked, Some(steps), answer)
+            .await
     }
 
     /// Deletes keys.
@@ -88,8 +93,10 @@ impl Api {
         caller: &Caller,
         request: pb::DeleteRangeRequest,
     ) -> Result<pb::DeleteRangeResponse, EtcdError> {
-        let (asked, answer) = (request.clone(), pin!(self.write(caller, request)));
-        self.unary(Rpc::DeleteRange, caller, asked, answer).await
+        let (asked, steps) = (request.clone(), &Steps::of(Operation::DeleteRange));
+        let answer = pin!(self.write(caller, request, steps));
+        self.unary_in_steps(Rpc::DeleteRange, caller, asked, Some(steps), answer)
+            .await
     }
 
     /// Compares, and does one thing or the other. The quota comes first, as for a put.
@@ -106,18 +113,25 @@ impl Api {
         if needs_leases {
             keys_only::read_whole(&mut request);
         }
+        let is_read_only = txn::is_read_only(&request);
+        let steps = &Steps::of(match is_read_only {
+            true => Operation::ReadOnlyTxn,
+            false => Operation::Txn,
+        });
         let answer = pin!(async {
-            if txn::is_read_only(&request) {
+            if is_read_only {
                 validate::txn(&request, self.context.limits.tunable.load().max_txn_ops)?;
                 return Kv::of(&self.context)
-                    .read_only_txn(caller, &request, &self.policies, &self.usage)
+                    .read_only_txn(caller, &request, &self.policies, &self.usage, steps)
                     .await;
             }
-            let response = self.write(caller, request).await?;
+            let response = self.write(caller, request, steps).await?;
             operations::count_compares(compares, response.succeeded);
             Ok(response)
         });
-        let mut response = self.unary(Rpc::Txn, caller, asked, answer).await;
+        let mut response = self
+            .unary_in_steps(Rpc::Txn, caller, asked, Some(steps), answer)
+            .await;
         if let (Some(original), Ok(response)) = (original, &mut response) {
             keys_only::drop_values(&original, response);
         }
@@ -130,7 +144,9 @@ impl Api {
         caller: &Caller,
         request: pb::CompactionRequest,
     ) -> Result<pb::CompactionResponse, EtcdError> {
-        self.unary(Rpc::Compact, caller, request, async {
+        let steps = &Steps::of(Operation::Compact);
+        self.unary_in_steps(Rpc::Compact, caller, request, Some(steps), async {
+            steps.begin(steps::Step::Raft);
             let consensus = Consensus::of(&self.context);
             let mut response = if request.physical {
                 consensus.compact_physically(request).await?
@@ -172,8 +188,10 @@ impl Kv<'_> {
         request: &'r pb::RangeRequest,
         policies: &Enforcer,
         usage: &'r Usage,
+        steps: &Steps,
     ) -> Result<(Principal, CountedRange<'r>), EtcdError> {
         if !request.serializable {
+            steps.begin(steps::Step::Agreement);
             self.consensus().linearize().await?;
         }
         let who = self
@@ -183,6 +201,7 @@ impl Kv<'_> {
         let counted = usage.range(&request.key);
         policies.limit(self.consensus(), (caller, &who), Request::Range(request))?;
         gaps::check_range(self.consensus().views(), request)?;
+        steps.begin(steps::Step::Reading);
         Ok((who, counted))
     }
 
@@ -193,8 +212,9 @@ impl Kv<'_> {
         request: &pb::RangeRequest,
         policies: &Enforcer,
         usage: &Usage,
+        steps: &Steps,
     ) -> Result<pb::RangeResponse, EtcdError> {
-        let (who, counted) = self.admit(caller, request, policies, usage).await?;
+        let (who, counted) = self.admit(caller, request, policies, usage, steps).await?;
         let response = self.read(caller, request).await?;
         counted.answered(&response);
         self.auth().confirm(&who).map(|()| response)
@@ -235,8 +255,10 @@ impl Kv<'_> {
         request: &pb::TxnRequest,
         policies: &Enforcer,
         usage: &Usage,
+        steps: &Steps,
     ) -> Result<pb::TxnResponse, EtcdError> {
         if !txn::is_serializable(request) {
+            steps.begin(steps::Step::Agreement);
             self.consensus().linearize().await?;
         }
         let who = self
@@ -246,6 +268,7 @@ impl Kv<'_> {
         let counted = usage.txn(request);
         policies.limit(self.consensus(), (caller, &who), Request::Txn(request))?;
         gaps::check_txn(self.consensus().views(), request)?;
+        steps.begin(steps::Step::Reading);
         let (timed, started) = (Timed::read_only_txn(), Instant::now());
         let answer = match cold_reads::read(self.consensus().views(), request, txn::at_once).await {
             Ok(None) => Box::pin(self.readers().read_large_txn(caller, request.clone())).await,

@@ -7,6 +7,7 @@ use crate::auth::Authorizer;
 use crate::consensus::Consensus;
 use crate::context::{ask, query, query_for};
 use crate::observe::metrics::Received;
+use crate::observe::steps::{Operation, Steps};
 use crate::{Answers, Api, Caller, ClientKey, REPLY_COPIES_MAX, Rpc, check_reply};
 use bytes::Bytes;
 use futures_core::Stream;
@@ -69,8 +70,10 @@ impl Api {
         caller: &Caller,
         request: pb::LeaseGrantRequest,
     ) -> Result<pb::LeaseGrantResponse, EtcdError> {
-        let answer = pin!(self.write(caller, request));
-        self.unary(Rpc::LeaseGrant, caller, request, answer).await
+        let steps = &Steps::of(Operation::LeaseGrant);
+        let answer = pin!(self.write(caller, request, steps));
+        self.unary_in_steps(Rpc::LeaseGrant, caller, request, Some(steps), answer)
+            .await
     }
 
     /// Ends a lease, and deletes its keys.
@@ -79,8 +82,10 @@ impl Api {
         caller: &Caller,
         request: pb::LeaseRevokeRequest,
     ) -> Result<pb::LeaseRevokeResponse, EtcdError> {
-        let answer = pin!(self.write(caller, request));
-        self.unary(Rpc::LeaseRevoke, caller, request, answer).await
+        let steps = &Steps::of(Operation::LeaseRevoke);
+        let answer = pin!(self.write(caller, request, steps));
+        self.unary_in_steps(Rpc::LeaseRevoke, caller, request, Some(steps), answer)
+            .await
     }
 
     /// Renews leases concurrently, and responds in the order of the requests.

@@ -6,7 +6,8 @@
 
 use super::kv::Kv;
 use crate::call::Encoded;
-use crate::observe::slow::SlowRange;
+use crate::observe::slow::{GAVE_UP, SlowRange};
+use crate::observe::steps::{Operation, Steps, Traced};
 use crate::reading::{Readers, Step};
 use crate::{Api, Caller, Context, Part, PartMemory, Rpc, check_reply};
 use futures_core::Stream;
@@ -63,10 +64,10 @@ impl Api {
         request: pb::RangeRequest,
         (share, reserved): (Arc<Share>, Option<Reserved>),
     ) -> Result<impl Stream<Item = Next> + Send + Unpin + use<>, EtcdError> {
-        let started = Instant::now();
-        let measured = self.measure(caller, &request);
+        let (started, steps) = (Instant::now(), Steps::of(Operation::Range));
+        let measured = self.measure(caller, &request, &steps);
         let list = self
-            .unary(Rpc::Range, caller, request.clone(), measured)
+            .unary_in_steps(Rpc::Range, caller, request.clone(), Some(&steps), measured)
             .await?;
         let (sender, mut parts) = mpsc::unbounded_channel();
         let job = Job {
@@ -75,6 +76,7 @@ impl Api {
             share,
             reserved,
             sender,
+            steps,
         };
         rusd_messages::spawn(async move { job.run(list, &request, started).await });
         let next =
@@ -86,6 +88,7 @@ impl Api {
         &self,
         caller: &Caller,
         request: &pb::RangeRequest,
+        steps: &Steps,
     ) -> Result<List, EtcdError> {
         let context = self.context();
         if context.status.raft.is_learner() && !request.serializable {
@@ -97,7 +100,7 @@ impl Api {
         let answer = async {
             let kv = Kv::of(context);
             let (who, counted) = kv
-                .admit(caller, request, &self.policies, &self.usage)
+                .admit(caller, request, &self.policies, &self.usage, steps)
                 .await?;
             let mut list = Readers::of(context).measure(caller, request).await?;
             context.complete(&mut list.listing.fields.header);
@@ -149,6 +152,7 @@ struct Job {
     reserved: Option<Reserved>,
     /// A part takes its permit along, until the transport has it.
     sender: mpsc::UnboundedSender<(Next, Option<OwnedSemaphorePermit>)>,
+    steps: Steps,
 }
 
 impl Job {
@@ -156,11 +160,26 @@ impl Job {
         let slow_after = &self.context.limits.warning_apply;
         let mut slow = SlowRange::since(started, slow_after, request);
         let size = (list.listing.unread_records(), list.encoded_bytes());
+        let revision = list.listing.fields.header.map(|it| it.revision);
         let read = tokio::select! {
             biased;
-            () = self.sender.closed() => return,
-            read = self.read_all(list, &mut slow) => read,
+            () = self.sender.closed() => None,
+            read = self.read_all(list, &mut slow) => Some(read),
         };
+        if let Some(took) = slow.time_if_slow() {
+            let error = match &read {
+                Some(read) => read.as_ref().err().map(ToString::to_string),
+                None => Some(GAVE_UP.to_owned()),
+            };
+            let traced = Traced {
+                caller: &self.caller,
+                asked: request,
+                revision,
+                error: error.as_deref(),
+            };
+            self.steps.log(started, took, &traced);
+        }
+        let Some(read) = read else { return };
         slow.end_with(|| read.as_ref().map(|()| size));
         if let Err(error) = read {
             let _gone = self.sender.send((Err(error), None));

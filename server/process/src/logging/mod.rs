@@ -41,7 +41,7 @@ use line::Line;
 use queue::Queue;
 pub(crate) use rotate::RotatingFile;
 use rusd_settings::{LogFormat, LogLevel, LogOutput, Logging};
-pub(crate) use timestamp::push_rfc3339_micros;
+pub use timestamp::push_rfc3339_micros;
 
 /// How long [`flush`] waits. Longer would turn a stuck disk into a stuck shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);

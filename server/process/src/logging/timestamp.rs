@@ -13,7 +13,7 @@ fn timestamp(time: SystemTime) -> Timestamp {
 }
 
 /// Appends `2026-11-21T07:16:05.506652Z`.
-pub(crate) fn push_rfc3339_micros(time: SystemTime, out: &mut String) {
+pub fn push_rfc3339_micros(time: SystemTime, out: &mut String) {
     // Writing to a String cannot fail.
     let _ = write!(out, "{:.6}", timestamp(time));
 }

@@ -10,6 +10,7 @@ use futures_util::TryFutureExt;
 use http::uri::{PathAndQuery, Uri};
 use hyper_util::rt::TokioIo;
 use prost::{Message, Oneof};
+use rusd_api::observe::steps::Spent;
 use rusd_api::observe::traces::{self, DROPPED};
 use rusd_messages::Seldom;
 use rusd_net::tls::Stream;
@@ -170,7 +171,18 @@ impl From<traces::Span> for Span {
                 | Code::Unavailable
                 | Code::DataLoss
         );
+        let mut time = span.started;
+        let at_its_end = |step: &Spent| {
+            time += step.duration;
+            let micros = step.duration.as_micros().try_into().unwrap_or(i64::MAX);
+            Event {
+                time_unix_ns: unix_ns(time),
+                name: step.name.to_owned(),
+                attributes: vec![attribute("duration_us", Value::Int(micros))],
+            }
+        };
         Self {
+            events: span.steps.iter().map(at_its_end).collect(),
             trace_id: span.trace_id.to_vec(),
             id: id(span.id),
             parent_id: span.parent_id.map(id).unwrap_or_default(),
@@ -241,6 +253,16 @@ struct Status {
 }
 
 #[derive(Clone, Message)]
+struct Event {
+    #[prost(fixed64, tag = 1)]
+    time_unix_ns: u64,
+    #[prost(string, tag = 2)]
+    name: String,
+    #[prost(message, repeated, tag = 3)]
+    attributes: Vec<KeyValue>,
+}
+
+#[derive(Clone, Message)]
 struct Span {
     #[prost(bytes, tag = 1)]
     trace_id: Vec<u8>,
@@ -258,6 +280,8 @@ struct Span {
     end_unix_ns: u64,
     #[prost(message, repeated, tag = 9)]
     attributes: Vec<KeyValue>,
+    #[prost(message, repeated, tag = 11)]
+    events: Vec<Event>,
     #[prost(message, optional, tag = 15)]
     status: Option<Status>,
 }

@@ -217,7 +217,7 @@ pub(super) const TABLE: &[Flag] = sections! {
         "warning-unary-request-duration", Duration, "300ms", Works,
             "Log a warning for unary requests that take longer than this, up to 100 a second.";
         "warning-apply-duration", Duration, "100ms", Works,
-            "Log a warning for each entry that takes longer than this to apply.";
+            "Log a warning for each entry that takes longer than this to apply, and the steps of each slower request.";
         "enable-distributed-tracing", Bool, "false", TRACING,
             "Export a span for each sampled request, using OTLP over gRPC.";
         "distributed-tracing-address", Text, "localhost:4317", Works, "Address of the OpenTelemetry collector.";

@@ -29,6 +29,7 @@ pub use window::Sample;
 
 use crate::auth::Principal;
 use crate::consensus::Consensus;
+use crate::observe::steps::{Step, Steps};
 use crate::proposal::Proposal;
 use crate::{Api, Caller, ClientKey};
 use rusd_proto::EtcdError;
@@ -42,17 +43,19 @@ impl Api {
         who: &Principal,
         weight: Weight,
         request: P,
+        steps: &Steps,
     ) -> Result<P::Reply, EtcdError> {
         if weight.costly_ns.is_none()
             && let Some(pass) = self.write_gate.try_enter(weight)
         {
             let consensus = Consensus::of(&self.context);
+            steps.begin(Step::Raft);
             let answer = consensus.propose_for(who, request, None).await;
             pass.finish(answer.is_ok());
             return answer;
         }
         // Boxed, or every write would carry the state of a waiting one.
-        Box::pin(self.propose_contended(caller, who, weight, request)).await
+        Box::pin(self.propose_contended(caller, who, weight, request, steps)).await
     }
 
     async fn propose_contended<P: Proposal>(
@@ -61,6 +64,7 @@ impl Api {
         who: &Principal,
         weight: Weight,
         request: P,
+        steps: &Steps,
     ) -> Result<P::Reply, EtcdError> {
         let key = ClientKey::of(caller, who.user.as_deref());
         let consensus = Consensus::of(&self.context);
@@ -78,6 +82,7 @@ impl Api {
             let left = |deadline: Instant| deadline.saturating_duration_since(Instant::now());
             let time = caller.deadline.map_or(timeout, left).min(timeout);
             let (turn, pass) = self.write_gate.in_time(time, turns).await?;
+            steps.begin(Step::Raft);
             let answer = consensus.propose_for(who, request, turn).await;
             pass.finish(answer.is_ok() && weight.costly_ns.is_none());
             answer

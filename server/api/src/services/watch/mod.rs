@@ -289,7 +289,7 @@ async fn refusal(
     permit: &Permit,
     create: &WatchCreateRequest,
 ) -> Result<Option<WatchRefusal>, EtcdError> {
-    let mut observed = Observed::new(context, caller);
+    let mut observed = Observed::new(context, caller, None);
     observed.begin(Rpc::Watch, create)?;
     let verdict = Authorizer::of(context)
         .authorize(caller, |may| may_watch(may, &create.key, &create.range_end));
