@@ -20,14 +20,14 @@ import (
 	h "rusd/tests/harness"
 )
 
-var varying = regexp.MustCompile(`"ts":"[-0-9T:.]+Z",|"remote":"127\.0\.0\.1:\d+",|/etcdserverpb\.`)
+var varying = regexp.MustCompile(`"ts":"[-0-9T:.]+Z",|"remote":"127\.0\.0\.1:\d+",|/etcdserverpb\.|,"duration_us":\d+`)
 
 // records stops the member and returns its audit log, without what differs from run to run.
 func (m *member) records(path string) string {
 	m.t.Helper()
 	h.Check(m.t, m.Terminate(patience))
 	for line := range strings.Lines(read(path)) {
-		if !json.Valid([]byte(line)) || len(varying.FindAllString(line, -1)) != 3 {
+		if !json.Valid([]byte(line)) || len(varying.FindAllString(line, -1)) != 4 {
 			m.t.Fatalf("not a record: %s", line)
 		}
 	}

@@ -25,6 +25,7 @@ use rusd_proto::EtcdError;
 use rusd_settings::{Audit, AuditFailure, AuditPolicy};
 use std::io;
 use std::sync::{Arc, LazyLock, OnceLock};
+use std::time::Instant;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use writer::Writer;
 
@@ -55,6 +56,7 @@ pub struct Entry<'a> {
     writer: &'a Writer,
     line: String,
     has_user: bool,
+    started: Instant,
     room: OwnedSemaphorePermit,
 }
 
@@ -104,6 +106,7 @@ impl AuditLog {
                 writer,
                 line,
                 has_user: request.user.is_some(),
+                started: Instant::now(),
                 room,
             })),
             Err(_) if refuses => Err(EtcdError::AuditUnavailable),
@@ -133,7 +136,7 @@ impl Entry<'_> {
         if !self.has_user {
             record::field(&mut self.line, "user", user());
         }
-        outcome.end_line(&mut self.line);
+        outcome.end_line(&mut self.line, self.started.elapsed());
         self.writer.push(self.line, self.room);
     }
 }

@@ -6,7 +6,7 @@ use rusd_proto::{Code, EtcdError};
 use rusd_settings::AuditPolicy;
 use serde::Serialize;
 use std::fmt::Write;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 /// What is reserved for the second half of a line.
 pub(super) const OUTCOME_BYTES: usize = 256;
@@ -111,11 +111,12 @@ impl Outcome<'_> {
         succeeded: None,
     };
 
-    pub(super) fn end_line(&self, line: &mut String) {
+    pub(super) fn end_line(&self, line: &mut String, took: Duration) {
         field(line, "outcome", Some(format!("{:?}", self.code)));
         field(line, "error", self.error.map(ToString::to_string));
         field(line, "revision", self.revision);
         field(line, "succeeded", self.succeeded);
+        field(line, "duration_us", Some(took.as_micros()));
         line.push_str("}\n");
     }
 }
