@@ -9,9 +9,11 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -135,4 +137,42 @@ func TestAuditOnAFullDisk(t *testing.T) {
 			t.Fatalf("%d keys and %d records of %d puts", stored, recorded, served)
 		}
 	})
+}
+
+func TestADeniedWriteIsLoggedWithoutItsValue(t *testing.T) {
+	t.Parallel()
+	m, ctx := start(t, "", "--bcrypt-cost=4"), t.Context()
+	for _, name := range []string{"root", "alice"} {
+		h.Need(m.client.UserAdd(ctx, name, "secret"))(t)
+	}
+	h.Need(m.client.UserGrantRole(ctx, "root", "root"))(t)
+	h.Need(m.client.AuthEnable(ctx))(t)
+	alice, began := m.as("alice", "secret"), time.Now()
+	contains(t, m.put("of a stranger", ""), "user name is empty")
+	_, err := alice.Txn(ctx).Then(clientv3.OpGet("read")).Commit()
+	contains(t, err, "permission denied")
+
+	// Each key is the number of its put, so the second line shows how many were omitted before it.
+	pattern := regexp.MustCompile(`"msg":"denied a write[^"]*","user":"alice","remote":"127[^"]*","call":"Put",` +
+		`"request":"key:\\"(\d+)\\" value_size:6"(?:,"omitted":(\d+))?}`)
+	var lines [][]string
+	sent := 0
+	h.Check(t, h.Until(patience, func() error {
+		sent++
+		_, err := alice.Put(ctx, strconv.Itoa(sent), "secret")
+		contains(t, err, "permission denied")
+		if lines = pattern.FindAllStringSubmatch(read(m.LogPath()), -1); len(lines) < 2 {
+			return fmt.Errorf("fewer than two lines in %s", read(m.LogPath()))
+		}
+		return nil
+	}))
+	omitted, _ := strconv.Atoi(lines[1][2])
+	if lines[0][1] != "1" || lines[0][2] != "" || lines[1][1] != strconv.Itoa(omitted+2) {
+		t.Errorf("the lines do not count the denials: %q", lines)
+	}
+	h.Check(t, m.Terminate(patience))
+	log := read(m.LogPath())
+	if strings.Contains(log, "secret") || strings.Count(log, "denied a write") > 1+int(time.Since(began).Seconds()) {
+		t.Errorf("a value, or more than one line a second: %s", log)
+	}
 }

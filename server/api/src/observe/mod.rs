@@ -1,5 +1,6 @@
 //! What is recorded about requests: metrics, usage, the slow log, the audit log and spans.
 
+mod denials;
 pub mod durations;
 pub mod metrics;
 pub(super) mod observed;

@@ -2,6 +2,7 @@
 //! came to; never the values.
 
 use crate::call::Encoded;
+use crate::observe::denials;
 use crate::observe::metrics::RpcCounters;
 use crate::observe::observed::revision_of;
 use crate::observe::steps::{Steps, Traced};
@@ -145,6 +146,11 @@ impl<'a> Call<'a> {
         self.ended = true;
         self.count(answer.map_or_else(EtcdError::code, |_| Code::Ok));
         let took = self.count_usage(answer.map(Some));
+        if matches!(answer, Err(EtcdError::PermissionDenied))
+            && self.steps.is_some_and(Steps::is_write)
+        {
+            denials::log(self.api, self.rpc, self.caller, self.asked);
+        }
         if took > self.api.context.limits.warning_apply {
             match answer {
                 // The records of a list have yet to be read. Its job logs the trace.

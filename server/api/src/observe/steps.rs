@@ -92,6 +92,10 @@ impl Steps {
         }
     }
 
+    pub(super) fn is_write(&self) -> bool {
+        !matches!(self.operation, Operation::Range | Operation::ReadOnlyTxn)
+    }
+
     /// Ends the current step.
     pub(crate) fn begin(&self, step: Step) {
         self.begin_at(step, Instant::now());
