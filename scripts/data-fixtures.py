@@ -13,7 +13,8 @@ With PREWRITTEN=1, the newest segment of the log is prewritten. TMPDIR must be o
 
 With QUOTA=1, the prefix a/ has a quota with a bound on history. That needs rusdctl beside RUSD.
 
-With LIMIT=1, the address 127.0.0.1 has a rate limit. That needs rusdctl too.
+With LIMIT=1, the address 127.0.0.1 has a rate limit. That needs rusdctl too. With USER_LIMIT=1, the user app has
+one at that address.
 
 With MOVED=1, the directory is copied before the last start, which therefore raises the revision. That also applies to
 `backup` below.
@@ -64,6 +65,7 @@ LEASE_TTL_S = 100_000
 POLICIES = {
     "QUOTA": ["quota", "set", "a/", "--max-history-bytes=7"],
     "LIMIT": ["limit", "set", "--for-address=127.0.0.1", "--bytes-per-second=7"],
+    "USER_LIMIT": ["limit", "set", "--for-user=app", "--for-address=127.0.0.1", "--bytes-per-second=7"],
 }
 
 

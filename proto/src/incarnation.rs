@@ -13,8 +13,10 @@ impl Incarnation {
     pub const ADMISSION_MARK: u64 = 0x706f_6c04 << 32;
     /// The same for the first build that enforces rate limits by address.
     pub const ADDRESS_LIMITS_MARK: u64 = 0x706f_6c05 << 32;
-    /// The same for the first build that applies a [raise](crate::raise). This build starts with it.
+    /// The same for the first build that applies a [raise](crate::raise).
     pub const RAISE_MARK: u64 = 0x706f_6c06 << 32;
+    /// The same for the first build that enforces the rate limit of a user at an address. This build starts with it.
+    pub const USER_AT_ADDRESS_MARK: u64 = 0x706f_6c07 << 32;
 
     /// Whether this is a start of that build or a later one.
     pub fn knows_admission(self) -> bool {
@@ -24,6 +26,11 @@ impl Incarnation {
     /// Whether this is a start of a build that applies a raise.
     pub fn knows_raises(self) -> bool {
         self.knows_admission() && self.mark >= Self::RAISE_MARK
+    }
+
+    /// Whether this is a start of a build that enforces the rate limit of a user at an address.
+    pub fn knows_user_at_address(self) -> bool {
+        self.knows_admission() && self.mark >= Self::USER_AT_ADDRESS_MARK
     }
 
     /// Whether a member of this incarnation does not have the data of one that the cluster knows.

@@ -353,6 +353,31 @@ async fn directories_with_a_limit_by_address_keep_it() {
     }
 }
 
+/// The user `app` has a limit at the address of the test, from which root is not limited.
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_with_a_limit_of_a_user_at_an_address_keep_it() {
+    for name in ["data-store-stopped.tar.gz", "data-store-killed.tar.gz"] {
+        let directory = extracted(&PathBuf::from_iter([
+            RELEASES,
+            "user-address-limits-1",
+            name,
+        ]));
+        let server = Server::start(&directory.path().join("data"), &Options::default());
+        let mut app = login(&server, "app").await;
+        app.put("own", vec![0; 100_000], None).await.unwrap();
+        let refusal = app.put("own", "v", None).await.unwrap_err().to_string();
+        assert!(
+            refusal.contains("at address 127.0.0.1: the limit is 7 bytes"),
+            "{refusal}"
+        );
+        login(&server, "root")
+            .await
+            .put("own", "v", None)
+            .await
+            .unwrap();
+    }
+}
+
 /// The first build with format 4. The raise is in the storage of the stopped member, and only in the log of the killed
 /// one.
 #[tokio::test(flavor = "multi_thread")]

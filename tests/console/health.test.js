@@ -15,9 +15,13 @@ test("a full quota and a rate limit change the verdict, and a dead endpoint leav
   t.after(() => Promise.all([proxy.stop(), stop()]));
   await client.call("rusd/policy/quota/set", { quota: { prefix: base64("/full/"), max_keys: 1 } });
   await client.call("rusd/policy/limit/set", { limit: { prefix: base64("/slow/"), bytes_per_second: 1 } });
+  for (const user of ["app", ""]) {
+    await client.call("rusd/policy/limit/set", { limit: { user, address: "192.0.2.1", bytes_per_second: 1 } });
+  }
   for (const key of ["/full/1", "/slow/1"]) await client.put(key, "v".repeat(10_000));
   await withPage(browser, { url: `${await proxy.nextUrl()}#/usage`, refused: [/^503 /] }, async (page) => {
     await see(page, "Writes over quota on solo");
+    for (const subject of ["app at 192.0.2.1", "Address 192.0.2.1"]) await see(page, subject);
     for (let i = 0; i < 5; i++) await assert.rejects(client.put("/slow/2", "v"));
     await click(page, "Overview", "link");
     await see(page, "Requests are failing or at risk");

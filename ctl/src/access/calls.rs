@@ -4,6 +4,7 @@ use super::plan::Change;
 use super::state::{Access, Keys, Policy, State, Subject};
 use crate::Result;
 use crate::client::{Client, Connection, reason};
+use crate::policy::with_upgrade_hint;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use rusd_proto::authpb;
 use rusd_proto::etcdserverpb::{self as pb, auth_client::AuthClient};
@@ -82,9 +83,10 @@ impl Calls<'_> {
         });
         let limits = limits.into_iter().filter_map(|it| it.limit).map(|it| {
             let subject = match (it.user.is_empty(), it.address.is_empty()) {
-                (false, _) => Subject::UserLimit(it.user),
-                (_, false) => Subject::AddressLimit(it.address),
-                _ => Subject::PrefixLimit(it.prefix),
+                (false, false) => Subject::UserAtAddressLimit(it.user, it.address),
+                (false, true) => Subject::UserLimit(it.user),
+                (true, false) => Subject::AddressLimit(it.address),
+                (true, true) => Subject::PrefixLimit(it.prefix),
             };
             (
                 subject,
@@ -167,6 +169,9 @@ impl Calls<'_> {
             (Subject::PrefixLimit(prefix), _) => limit.prefix = prefix,
             (Subject::UserLimit(user), _) => limit.user = user,
             (Subject::AddressLimit(address), _) => limit.address = address,
+            (Subject::UserAtAddressLimit(user, address), _) => {
+                (limit.user, limit.address) = (user, address)
+            }
         }
         let Some(new) = new else {
             let rusdpb::Limit {
@@ -199,7 +204,7 @@ impl Calls<'_> {
     pub async fn make(&self, change: Change, passwords: &BTreeMap<String, String>) -> Result<()> {
         match change {
             Change::DeletePolicy(subject) => self.set_policy(subject, None).await,
-            Change::SetPolicy(subject, _, new) => self.set_policy(subject, Some(new)).await,
+            Change::SetPolicy(subject, _, new) => self.set_policy(subject, Some(new)).await.map_err(with_upgrade_hint),
             Change::AddRole(name) => call!(self, AuthClient.role_add(pb::AuthRoleAddRequest { name })).map(drop),
             Change::DeleteRole(role) => call!(self, AuthClient.role_delete(pb::AuthRoleDeleteRequest { role })).map(drop),
             Change::DeleteUser(name) => call!(self, AuthClient.user_delete(pb::AuthUserDeleteRequest { name })).map(drop),

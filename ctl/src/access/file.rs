@@ -14,6 +14,7 @@ use toml::de::{DeTable, DeValue};
 
 /// The members' limits on a policy's prefix or user name, and on the number of policies of each kind.
 const SUBJECT_BYTES_MAX: usize = 512;
+const USER_AT_ADDRESS_BYTES_MAX: usize = 450;
 pub const POLICIES_MAX: usize = 1_000;
 const PASSWORD_KEYS: [&str; 3] = ["password-file", "password-env", "no-password"];
 
@@ -164,26 +165,39 @@ fn password(user: Node) -> Parsed<Password> {
     Ok(source)
 }
 
-fn policy(node: Node) -> Parsed<(Subject, Policy)> {
-    let is_quota = node.0 == "quotas";
-    let kinds = &["prefix", "user", "address"][..if is_quota { 1 } else { 3 }];
-    let named = node.one_of(kinds)?;
-    if !(1..=SUBJECT_BYTES_MAX).contains(&named.bytes()?.len()) {
-        return Err(named.fault(format!(
-            "{} must have 1 to {SUBJECT_BYTES_MAX} bytes",
-            named.0
-        )));
-    }
-    let subject = match named.0 {
-        "prefix" if is_quota => Subject::Quota(named.bytes()?),
-        "prefix" => Subject::PrefixLimit(named.bytes()?),
-        "user" => Subject::UserLimit(named.text()?.into()),
-        _ => {
-            let address = named.text()?.parse::<IpAddr>().ok();
-            let address = named.expected(address, "one IP address without a port")?;
-            Subject::AddressLimit(address.to_canonical().to_string())
-        }
+fn subject(node: Node) -> Parsed<Subject> {
+    let bounded = |name: Node, bytes_max| match name.bytes()? {
+        bytes if (1..=bytes_max).contains(&bytes.len()) => Ok(bytes),
+        _ => Err(name.fault(format!("{} must have 1 to {bytes_max} bytes", name.0))),
     };
+    let user = |name: Node, bytes_max| {
+        bounded(name, bytes_max).and_then(|_| name.text().map(String::from))
+    };
+    let address = |address: Node| -> Parsed<String> {
+        let parsed = address.text()?.parse::<IpAddr>().ok();
+        let parsed = address.expected(parsed, "one IP address without a port")?;
+        Ok(parsed.to_canonical().to_string())
+    };
+    if node.0 == "quotas" {
+        return bounded(node.one_of(&["prefix"])?, SUBJECT_BYTES_MAX).map(Subject::Quota);
+    }
+    let fields = BTreeMap::from_iter(node.entries()?.map(|it| (it.0, it)));
+    Ok(
+        match ["prefix", "user", "address"].map(|it| fields.get(it).copied()) {
+            [Some(prefix), None, None] => Subject::PrefixLimit(bounded(prefix, SUBJECT_BYTES_MAX)?),
+            [None, Some(name), None] => Subject::UserLimit(user(name, SUBJECT_BYTES_MAX)?),
+            [None, None, Some(ip)] => Subject::AddressLimit(address(ip)?),
+            [None, Some(name), Some(ip)] => {
+                Subject::UserAtAddressLimit(user(name, USER_AT_ADDRESS_BYTES_MAX)?, address(ip)?)
+            }
+            _ => return Err(node.fault("give either prefix, or one or both of user and address")),
+        },
+    )
+}
+
+fn policy(node: Node) -> Parsed<(Subject, Policy)> {
+    let kinds = &["prefix", "user", "address"][..if node.0 == "quotas" { 1 } else { 3 }];
+    let subject = subject(node)?;
     let names = subject.bound_names();
     let fields = node.fields(&[kinds, names, &["enforce"]].concat())?;
     let mut bounds = [0; 3];

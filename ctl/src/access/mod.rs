@@ -123,8 +123,10 @@ fn print_notes(cluster: &Cluster, now: &State, source: &Source) {
         let exists =
             |user: &String| wanted.users.contains_key(user) || now.users.contains_key(user);
         let cause = match subject {
-            Subject::UserLimit(user) if !exists(user) => "no user has that name",
-            Subject::AddressLimit(_) => "authentication is enabled: limit a user instead",
+            Subject::UserLimit(user) | Subject::UserAtAddressLimit(user, _) if !exists(user) => {
+                "no user has that name"
+            }
+            Subject::AddressLimit(_) => "authentication is enabled: add the user to the limit",
             _ => continue,
         };
         note(&format!("the {subject} limits nobody, because {cause}."));

@@ -61,20 +61,25 @@ impl Display for Keys {
     }
 }
 
-/// The kind of a policy, its key in the file, and that key's value.
-fn parts(subject: &Subject) -> (&'static str, &'static str, String) {
+/// The kind of a policy, and the keys that name it in the file, with their values.
+fn parts(subject: &Subject) -> (&'static str, Vec<(&'static str, String)>) {
     match subject {
-        Subject::Quota(it) => ("quota", "prefix", quoted(it)),
-        Subject::PrefixLimit(it) => ("limit", "prefix", quoted(it)),
-        Subject::UserLimit(it) => ("limit", "user", quoted(it)),
-        Subject::AddressLimit(it) => ("limit", "address", quoted(it)),
+        Subject::Quota(it) => ("quota", vec![("prefix", quoted(it))]),
+        Subject::PrefixLimit(it) => ("limit", vec![("prefix", quoted(it))]),
+        Subject::UserLimit(it) => ("limit", vec![("user", quoted(it))]),
+        Subject::AddressLimit(it) => ("limit", vec![("address", quoted(it))]),
+        Subject::UserAtAddressLimit(user, address) => (
+            "limit",
+            vec![("user", quoted(user)), ("address", quoted(address))],
+        ),
     }
 }
 
 impl Display for Subject {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let (kind, key, value) = parts(self);
-        write!(f, "{kind} of {key} {value}")
+        let (kind, keys) = parts(self);
+        let keys = Vec::from_iter(keys.iter().map(|(key, value)| format!("{key} {value}")));
+        write!(f, "{kind} of {}", keys.join(" at "))
     }
 }
 
@@ -109,11 +114,9 @@ pub fn file(state: &State) -> String {
         file += &format!("\n[users.{}]\nroles = [{roles}]\n", name(user));
     }
     for (subject, policy) in &state.policies {
-        let (kind, key, value) = parts(subject);
-        file += &format!(
-            "\n[[{kind}s]]\n{key} = {value}\n{}\n",
-            settings(subject, policy, "\n")
-        );
+        let (kind, keys) = parts(subject);
+        let keys = String::from_iter(keys.iter().map(|(key, value)| format!("{key} = {value}\n")));
+        file += &format!("\n[[{kind}s]]\n{keys}{}\n", settings(subject, policy, "\n"));
     }
     file
 }

@@ -33,6 +33,8 @@ pub enum Subject {
     PrefixLimit(Bytes),
     UserLimit(String),
     AddressLimit(String),
+    /// A user, and an address.
+    UserAtAddressLimit(String, String),
 }
 
 impl Subject {

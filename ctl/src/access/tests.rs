@@ -37,6 +37,11 @@ enforce = false
 [[limits]]
 user = "ann@example.org"
 requests-per-second = 5
+
+[[limits]]
+user = "ann@example.org"
+address = "192.0.2.1"
+requests-per-second = 1
 "#;
 
 fn state(text: &str) -> State {
@@ -56,6 +61,7 @@ fn the_plan_for_an_empty_cluster_shows_all_of_the_file() {
             r#"+ quota of prefix "/b/": max-bytes = "1536MiB", max-keys = 1000, max-history-bytes = 1001"#,
             r#"+ limit of user "ann@example.org": requests-per-second = 5"#,
             r#"+ limit of address "192.0.2.1": bytes-per-second = "2MB", enforce = false"#,
+            r#"+ limit of user "ann@example.org" at address "192.0.2.1": requests-per-second = 1"#,
             "+ role app",
             r#"+ role "no.keys""#,
             r#"+ role app: write on prefix = """#,
@@ -123,6 +129,9 @@ fn a_mistake_has_its_line_and_shows_no_secret() {
         ("[[quotas]]\nprefix = '/'\nmax-bytes = '1,5GB'", 3, "a size"),
         ("[[quotas]]\nprefix = '/'\nrequests-per-second = 1", 3, "unknown key"),
         ("[[limits]]\naddress = '192.0.2.1:1'", 2, "without a port"),
+        ("\n[[limits]]\nuser = 'a'\nprefix = '/'", 2, "either prefix"),
+        ("\n[[limits]]\nrequests-per-second = 1", 2, "either prefix"),
+        (&format!("[[limits]]\naddress = '::1'\nuser = '{}'", "x".repeat(451)), 3, "1 to 450 bytes"),
         (&long, 3, "1 to 512 bytes"),
         (&twice, 4, "given twice"),
     ];

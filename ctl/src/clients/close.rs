@@ -6,6 +6,7 @@ use rusd_proto::rusdpb::DisconnectResponse;
 use rusd_proto::shell;
 use serde_json::json;
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
 /// The commands that limit the clients whose connections were closed.
 fn limit_commands(
@@ -13,20 +14,24 @@ fn limit_commands(
     selection: &Selection,
 ) -> BTreeSet<String> {
     let mut commands = BTreeSet::new();
-    let mut add = |flag, name: &String| {
+    let mut add = |flag, name: &String, rest: &str| {
         let name = shell::word(name);
         commands.insert(format!(
-            "rusdctl limit set --{flag}={name} --requests-per-second=100"
+            "rusdctl limit set --{flag}={name}{rest} --requests-per-second=100"
         ))
     };
+    // The other clients of a user were not closed, so they are not limited either.
+    let with_port = selection.address.parse::<SocketAddr>().map(|it| it.ip());
+    let address = with_port.or_else(|_| selection.address.parse());
+    let at_address = address.map_or(String::new(), |it| format!(" --for-address={it}"));
     for response in responses.iter().flat_map(|it| &it.1) {
         // A connection can carry other users too.
         let is_meant = |it: &&String| selection.user.is_empty() || **it == selection.user;
         for user in response.users.iter().filter(is_meant) {
-            add("for-user", user);
+            add("for-user", user, &at_address);
         }
         for address in &response.addresses {
-            add("for-address", address);
+            add("for-address", address, "");
         }
     }
     commands
@@ -87,6 +92,12 @@ mod tests {
             ("m1".into(), Ok(closed)),
             ("m2".into(), Err("refused".into())),
         ];
+        for address in ["192.0.2.7", "192.0.2.7:4711"] {
+            let (user, address) = ("a b".into(), address.into());
+            let commands = limit_commands(&responses, &Selection { user, address });
+            let narrow = "rusdctl limit set --for-user='a b' --for-address=192.0.2.7 --requests-per-second=100";
+            assert!(commands.contains(narrow), "{commands:?}");
+        }
         let (text, is_complete) = output(responses, &Selection::default(), false).unwrap();
         for part in [
             "m1      3\n",

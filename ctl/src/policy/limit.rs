@@ -27,13 +27,13 @@ fn ip_address(text: &str) -> Result<String> {
 pub fn command() -> Command {
     let with_subject = |name| Command::new(name)
         .args([
-            prefix_arg("prefix").long("prefix"),
+            prefix_arg("prefix").long("prefix").conflicts_with_all(["for-user", "for-address"]),
             Arg::new("for-user").long("for-user").value_name("NAME").value_parser(NonEmptyStringValueParser::new())
                 .help("The user whose requests are limited. With auth disabled, a client certificate's common name"),
             Arg::new("for-address").long("for-address").value_name("IP").value_parser(ip_address)
-                .help("The address whose requests are limited, if they have no user and no name in a certificate"),
+                .help("With --for-user, limit that user only at this address. Alone, limit the requests from there that have no user and no name in a certificate"),
         ])
-        .group(ArgGroup::new("subject").args(["prefix", "for-user", "for-address"]).required(true));
+        .group(ArgGroup::new("subject").args(["prefix", "for-user", "for-address"]).required(true).multiple(true));
     let set = with_subject("set")
         .about("Creates or replaces the rate limit of a user, an address or a prefix. Each member applies it by itself")
         .args([
@@ -79,20 +79,25 @@ impl Row {
         }
     }
 
-    /// `user`, `address` or `prefix`, and which one.
-    fn subject(&self) -> (&'static str, &str) {
-        match (&self.user, &self.address) {
-            (Some(user), _) => ("user", user),
-            (_, Some(address)) => ("address", address),
-            _ => ("prefix", self.prefix.as_deref().unwrap_or_default()),
-        }
+    /// Those of `user`, `address` and `prefix` that it has, with their values.
+    fn subject(&self) -> Vec<(&'static str, &str)> {
+        let parts = [
+            ("user", &self.user),
+            ("address", &self.address),
+            ("prefix", &self.prefix),
+        ];
+        Vec::from_iter(
+            parts
+                .into_iter()
+                .filter_map(|(kind, name)| Some((kind, name.as_deref()?))),
+        )
     }
 
     fn cells(&self) -> [String; 6] {
-        let (kind, name) = self.subject();
+        let (kinds, names): (Vec<_>, Vec<_>) = self.subject().into_iter().unzip();
         [
-            kind.to_owned(),
-            name.to_owned(),
+            kinds.join("+"),
+            names.join(" at "),
             bound_text(self.requests_per_second, |it| it.to_string()),
             bound_text(self.bytes_per_second, size_text),
             mode_text(self.dry_run),
@@ -110,7 +115,7 @@ fn table(rows: &[Row]) -> String {
     text::table(&rows)
 }
 
-/// A limit that has only its user, its address or its prefix.
+/// A limit that has only its user and address, or its prefix.
 fn subject(args: &ArgMatches) -> Result<pb::Limit> {
     Ok(pb::Limit {
         user: args.get_one("for-user").cloned().unwrap_or_default(),
@@ -135,9 +140,11 @@ pub async fn run(settings: &Settings, args: &ArgMatches) -> Result<String> {
                 it.policy.limit_delete(request).await
             };
             let session = Session::open(settings).await?;
-            session.call(request, delete).await?;
-            let (kind, name) = row.subject();
-            super::deleted(settings, "limit", kind, name)
+            session
+                .call(request, delete)
+                .await
+                .map_err(super::with_upgrade_hint)?;
+            super::deleted(settings, "limit", &row.subject())
         }
         _ => list(settings).await,
     }
@@ -159,7 +166,10 @@ async fn set(settings: &Settings, args: &ArgMatches) -> Result<String> {
     };
     let session = Session::open(settings).await?;
     if !args.get_flag("dry-run") {
-        session.call(request, set).await?;
+        session
+            .call(request, set)
+            .await
+            .map_err(super::with_upgrade_hint)?;
         if let Some(warning) = super::unmatched::warning(&session, &limit).await {
             eprintln!("Warning: {}", text::printable(&warning));
         }

@@ -14,6 +14,7 @@ use clap::{Arg, ArgMatches, value_parser};
 use rusd_proto::etcdserverpb::ResponseHeader;
 use rusd_proto::rusdpb::LimitListRequest;
 use serde::Serialize;
+use serde_json::Value;
 use service::Service;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -93,14 +94,28 @@ fn mode_text(only_counts: bool) -> String {
     if only_counts { "count" } else { "enforce" }.to_owned()
 }
 
-/// The output of a deletion.
-fn deleted(settings: &Settings, policy: &str, kind: &str, name: &str) -> Result<String> {
-    match settings.json {
-        true => text::json(&serde_json::json!({ kind: name, "deleted": true })),
-        false => Ok(format!(
-            "Deleted the {policy} of {kind} {}\n",
-            text::printable(name)
-        )),
+/// The output of a deletion. `subject` has the kind and the name of each part, such as a user and an address.
+fn deleted(settings: &Settings, policy: &str, subject: &[(&str, &str)]) -> Result<String> {
+    if settings.json {
+        let parts = subject
+            .iter()
+            .map(|(kind, name)| (*kind, Value::from(*name)));
+        return text::json(&Value::from_iter(parts.chain([("deleted", true.into())])));
+    }
+    let parts = subject
+        .iter()
+        .map(|(kind, name)| format!("{kind} {}", text::printable(name)));
+    Ok(format!(
+        "Deleted the {policy} of {}\n",
+        Vec::from_iter(parts).join(" at ")
+    ))
+}
+
+/// Explains the error with which 2.0.0 refuses the limit of a user at an address.
+pub fn with_upgrade_hint(error: String) -> String {
+    match error.contains("address is set beside user") {
+        true => "the endpoint runs rusd 2.0.0, which cannot limit a user at an address: upgrade every member first".into(),
+        false => error,
     }
 }
 

@@ -126,7 +126,7 @@ pub async fn run(settings: &Settings, args: &ArgMatches) -> Result<String> {
             session
                 .call(pb::QuotaDeleteRequest { prefix }, delete)
                 .await?;
-            super::deleted(settings, "quota", "prefix", &name)
+            super::deleted(settings, "quota", &[("prefix", &name)])
         }
         _ => list(settings).await,
     }

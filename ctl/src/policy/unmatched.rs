@@ -28,31 +28,38 @@ async fn find(session: &Session, limit: &Limit) -> Result<Option<String>> {
     let (user, address) = (limit.user.clone(), limit.address.clone());
     let mut auth = AuthClient::new(first.channel.clone());
     let status = auth.auth_status(client.request(AuthStatusRequest {}));
-    if !client.call(status).await?.enabled {
-        let members = Members {
-            client,
-            first,
-            endpoints,
-        };
-        let responses = members.connections(&Selection { user, address }).await?;
-        return Ok(judge(limit, &responses));
+    if client.call(status).await?.enabled {
+        if user.is_empty() {
+            let finding =
+                "it limits nobody while authentication is on. Delete it, and add --for-user";
+            return Ok(Some(format!(
+                "{finding}: `rusdctl clients --for-address={address}` shows the users"
+            )));
+        }
+        let request = client.request(AuthUserGetRequest { name: user.clone() });
+        match client.call(auth.user_get(request)).await {
+            Err(error) if error.contains("user name not found") => {
+                return Ok(Some(format!(
+                    "no user has the name {user:?}. `rusdctl clients` shows the users"
+                )));
+            }
+            found => drop(found?),
+        }
+        if address.is_empty() {
+            return Ok(None);
+        }
     }
-    if user.is_empty() {
-        let finding = "it limits nobody while authentication is on. Use --for-user";
-        return Ok(Some(format!(
-            "{finding}: `rusdctl clients --for-address={address}` shows the users"
-        )));
-    }
-    let request = client.request(AuthUserGetRequest { name: user.clone() });
-    match client.call(auth.user_get(request)).await {
-        Err(error) if error.contains("user name not found") => Ok(Some(format!(
-            "no user has the name {user:?}. `rusdctl clients` shows the users"
-        ))),
-        found => found.map(|_| None),
-    }
+    let members = Members {
+        client,
+        first,
+        endpoints,
+    };
+    let responses = members.connections(&Selection { user, address }).await?;
+    Ok(judge(limit, &responses))
 }
 
-/// For a cluster without authentication. `responses` has the connections with the address or the name.
+/// For a user at an address, and for any client without authentication. `responses` has the connections with the
+/// limit's address and name.
 fn judge(limit: &Limit, responses: &Responses<Vec<OpenConnection>>) -> Option<String> {
     let Limit { user, address, .. } = limit;
     let mut connections = responses.iter().flat_map(|it| &it.1).flatten();
@@ -67,11 +74,18 @@ fn judge(limit: &Limit, responses: &Responses<Vec<OpenConnection>>) -> Option<St
         .ok()
         .or(user.parse::<SocketAddr>().ok().map(|it| it.ip()));
     let (finding, remedy) = match (connections.find_map(|it| it.users.first()), as_address) {
+        _ if !user.is_empty() && !address.is_empty() => (
+            format!("no connection of {user:?} is from {address}"),
+            format!(
+                "`rusdctl clients --for-user={}` shows its addresses",
+                shell::word(user)
+            ),
+        ),
         (Some(name), _) => (
             format!(
                 "each connection from {address} has a name, and this limit applies only to those without"
             ),
-            format!("Use --for-user={}", shell::word(name)),
+            format!("Delete it, and add --for-user={}", shell::word(name)),
         ),
         (None, _) if user.is_empty() => (
             format!("no connection is from {address}"),
@@ -123,7 +137,7 @@ mod tests {
                 "use --for-address=192.0.2.1",
             ),
             (judged("", &[], true), "no connection is from 192.0.2.1"),
-            (judged("", &[&["a b"]], true), "Use --for-user='a b'"),
+            (judged("", &[&["a b"]], true), "add --for-user='a b'"),
         ] {
             assert!(warning.as_ref().unwrap().contains(part), "{warning:?}");
         }

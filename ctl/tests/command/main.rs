@@ -122,6 +122,10 @@ fn an_invalid_size_rate_or_prefix_is_refused_by_name() {
             "limit delete --prefix /a --for-user a",
             "cannot be used with",
         ),
+        (
+            "limit delete --prefix /a --for-address ::1",
+            "cannot be used with",
+        ),
         ("limit delete --for-address 10.0.0.7:1", "without a port"),
         ("clients --for-address host", "give an IP address"),
         ("clients close", "--for-user <NAME>|--for-address"),

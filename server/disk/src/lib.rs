@@ -475,7 +475,7 @@ fn begin(
         data_dir.allow_compression()?;
     }
     let incarnation = log.begin_incarnation(
-        rusd_proto::Incarnation::RAISE_MARK | u64::from(rand::random::<u32>()),
+        rusd_proto::Incarnation::USER_AT_ADDRESS_MARK | u64::from(rand::random::<u32>()),
     )?;
     if is_full {
         let durable = engines.engine().persist().map_err(DiskError::from);

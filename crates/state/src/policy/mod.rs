@@ -63,11 +63,15 @@ pub fn error(code: Code, text: &str) -> EtcdError {
     EtcdError::Unreadable { code, text }
 }
 
-/// The subject of a limit, for messages: `user "app"`, `address 192.0.2.1` or `prefix "/a/"`.
+/// The subject of a limit, for messages: `user "app"`, `address 192.0.2.1`, `user "app" at address 192.0.2.1` or
+/// `prefix "/a/"`.
 fn subject(user: &str, prefix: &[u8]) -> String {
     match (user, address::of(user)) {
         ("", _) => format!("prefix \"{}\"", prefix.escape_ascii()),
-        (_, Some(address)) => format!("address {address}"),
+        (_, Some((address, ""))) => format!("address {address}"),
+        (_, Some((address, user))) => {
+            format!("user \"{}\" at address {address}", user.escape_default())
+        }
         _ => format!("user \"{}\"", user.escape_default()),
     }
 }

@@ -16,8 +16,13 @@ const UNIT: i128 = 1_000;
 const READ_SECONDS_MAX: u64 = 10;
 
 /// The positions in [`Policies::limits`] of the limits that a request counts against, ascending. A range counts against
-/// every prefix that it overlaps. A conditional delete counts against none.
-pub fn applicable(policies: &Policies, user: Option<&str>, request: Request<'_>) -> Vec<usize> {
+/// every prefix that it overlaps. A conditional delete counts against none. `users` are the stored names of the
+/// client's limits.
+pub fn applicable<'a>(
+    policies: &Policies,
+    users: impl IntoIterator<Item = &'a str>,
+    request: Request<'_>,
+) -> Vec<usize> {
     let limits = policies.limits();
     let of_prefixes = &limits[..limits.partition_point(|it| it.user.is_empty())];
     let mut found = Vec::new();
@@ -45,7 +50,11 @@ pub fn applicable(policies: &Policies, user: Option<&str>, request: Request<'_>)
         found.extend(start.max(next)..end);
         next = next.max(end);
     }
-    found.extend(user.and_then(|user| policies.find_limit(user, b"").ok()));
+    found.extend(
+        users
+            .into_iter()
+            .filter_map(|user| policies.find_limit(user, b"").ok()),
+    );
     found.sort_unstable();
     found.dedup();
     found

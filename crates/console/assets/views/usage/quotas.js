@@ -25,7 +25,7 @@ function headroom(used = "0", max, format) {
 function subject({ prefix, user, address, dry_run: isDryRun }) {
   const path = fromBase64(prefix);
   const link = h("a", { class: "mono", href: href("usage", { prefix: path }) }, shortKey(path) || "All keys");
-  const client = address ? `Address ${address}` : user;
+  const client = user && address ? `${user} at ${address}` : address ? `Address ${address}` : user;
   return [client ? h("strong", {}, label(client)) : link, isDryRun && badge("Not enforced")];
 }
 

@@ -9,7 +9,8 @@ use rusd_storage::ReadAt;
 
 fn subject_of(limit: &Limit) -> String {
     match address::of(&limit.user) {
-        Some(address) => format!("address {address}"),
+        Some((address, "")) => format!("address {address}"),
+        Some((address, user)) => format!("{} at address {address}", subject(user, b"")),
         None => subject(&limit.user, &limit.prefix),
     }
 }

@@ -146,21 +146,25 @@ impl Api {
     }
 }
 
-/// The user whose limit applies: the authenticated one, else the common name of the client certificate, else the
-/// name that stands for the client's address.
-fn user<'a>(meters: &'a Meters, caller: &'a Caller, who: &'a Principal) -> Option<&'a str> {
+/// The stored names of the limits of a client: its own name, and the name that stands for it at its address.
+/// Its own name is the authenticated user, else the common name of the client certificate. It may have neither.
+fn users<'a>(
+    meters: &'a Meters,
+    caller: &'a Caller,
+    who: &'a Principal,
+) -> impl Iterator<Item = &'a str> {
     let certificate = caller.peer.certificate.as_ref();
     let name = who
         .user
         .as_deref()
         .or(certificate.map(|it| it.common_name.as_str()));
-    match (name, &caller.peer.address) {
-        (None | Some(""), PeerAddress::Tcp(address)) if !meters.addresses.is_empty() => {
-            let at = *meters.addresses.get(&address.ip())?;
-            Some(&meters.policies.limits()[at].user)
-        }
-        _ => name,
-    }
+    let by_user = match &caller.peer.address {
+        PeerAddress::Tcp(address) => meters.addresses.get(&address.ip()),
+        _ => None,
+    };
+    let at = by_user.and_then(|it| it.get(name.unwrap_or_default()));
+    name.into_iter()
+        .chain(at.map(|at| meters.policies.limits()[*at].user.as_str()))
 }
 
 /// A request that one limit rejects costs nothing in the others.
@@ -170,8 +174,8 @@ fn charge(
     (caller, who): (&Caller, &Principal),
     request: Request<'_>,
 ) -> Result<(), EtcdError> {
-    let (limits, user) = (meters.policies.limits(), user(meters, caller, who));
-    let mut applicable = rate::applicable(&meters.policies, user, request);
+    let (limits, users) = (meters.policies.limits(), users(meters, caller, who));
+    let mut applicable = rate::applicable(&meters.policies, users, request);
     if applicable.is_empty() {
         return Ok(());
     }

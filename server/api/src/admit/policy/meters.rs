@@ -104,8 +104,9 @@ pub(super) struct Meters {
     pub(super) policies: Arc<Policies>,
     pub(super) quotas: Vec<Arc<QuotaMeter>>,
     pub(super) limits: Vec<Arc<LimitMeter>>,
-    /// The position of the limit of each address, so that no request formats its address.
-    pub(super) addresses: BTreeMap<IpAddr, usize>,
+    /// The position of each limit that has an address, by address and user, so that no request formats its address.
+    /// The user of an address alone is empty.
+    pub(super) addresses: BTreeMap<IpAddr, BTreeMap<String, usize>>,
 }
 
 impl Meters {
@@ -138,10 +139,17 @@ impl Meters {
             }
         });
         let (quotas, limits) = (quotas.collect(), limits.collect());
-        let positions = policies.limits().iter().enumerate();
-        let addresses = positions.filter_map(|(at, it)| Some((address::of(&it.user)?, at)));
+        let mut addresses = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for (at, limit) in policies.limits().iter().enumerate() {
+            if let Some((address, user)) = address::of(&limit.user) {
+                addresses
+                    .entry(address)
+                    .or_default()
+                    .insert(user.to_owned(), at);
+            }
+        }
         Self {
-            addresses: addresses.collect(),
+            addresses,
             policies,
             quotas,
             limits,
