@@ -70,8 +70,15 @@ impl Archive<'_> {
         progress: Progress<'_>,
         report: &mut dyn FnMut(KeyChange),
     ) -> Result<()> {
-        let windows = self.windows(only)?.into_iter();
-        for (window, bases) in windows.filter(|(it, _)| it.end.time_ms >= since_ms) {
+        let mut windows = self.windows(only)?.into_iter().peekable();
+        while let Some((window, bases)) = windows.next() {
+            // The last changes of a window may be undated, so only the start of the next window bounds their times.
+            let latest_ms = windows
+                .peek()
+                .map(|(next, _)| next.start.time_ms.max(window.end.time_ms));
+            if latest_ms.is_some_and(|it| it < since_ms) {
+                continue;
+            }
             let mut tell = |time, author, is_delete, record: &[u8]| {
                 // The record was encoded by this process.
                 let kv = KeyValue::decode(record).unwrap_or_default();

@@ -372,3 +372,21 @@ fn history_since_a_time_starts_at_the_nearest_earlier_base() {
         );
     }
 }
+
+#[test]
+fn history_since_a_time_has_the_undated_changes_at_the_end_of_the_archive() {
+    let store = Store::new(0);
+    let mut cluster = keeping_all(&store, 1);
+    set_machine(&mut cluster, -DAY_MS);
+    cluster.run(3_000, 1);
+    let since_ms = EPOCH_MS + 4_000;
+    assert!(store.catalog().windows().last().unwrap().end.time_ms < since_ms);
+    let listed = history(&store, since_ms).0;
+    let is_listed = |revision| listed.iter().any(|it| it.kv.mod_revision == revision);
+    let made = cluster.log.iter().find(|it| it.time_ms >= since_ms);
+    assert!(is_listed(made.unwrap().revision), "{listed:?}");
+    assert!(
+        listed.iter().all(|it| it.time == ChangeTime::Unknown),
+        "{listed:?}"
+    );
+}
