@@ -261,6 +261,7 @@ fn apply(
     flags: &str,
     report: &mut Report,
     mut guard: Option<Guard>,
+    is_new_plan: bool,
 ) -> Result<bool> {
     let (path, mode) = (
         shell::path(&file.path),
@@ -277,7 +278,7 @@ fn apply(
             "{error}. The prefix may be partly written: continue with the --{mode} command above"
         ),
     };
-    write::all(cluster, &mut file, guard.as_mut()).map_err(explain)?;
+    write::all(cluster, &mut file, guard.as_mut(), is_new_plan).map_err(explain)?;
     let comparison = compare::all(cluster, &mut file).map_err(explain)?;
     if let Some(guard) = &mut guard {
         guard.check(cluster).map_err(explain)?;
@@ -307,8 +308,8 @@ pub fn run(args: &ArgMatches) -> Result<(Vec<u8>, ExitCode)> {
         Entries::Discarded => true,
         _ if !writes => true,
         _ if !is_approved(cluster, args, &report, guard.as_mut())? => false,
-        Entries::Draft(draft) => apply(cluster, draft.save()?, &flags, &mut report, guard)?,
-        Entries::Saved(file) => apply(cluster, file, &flags, &mut report, guard)?,
+        Entries::Draft(draft) => apply(cluster, draft.save()?, &flags, &mut report, guard, true)?,
+        Entries::Saved(file) => apply(cluster, file, &flags, &mut report, guard, false)?,
     };
     let output = match settings.json {
         true => text::json(&report)?,

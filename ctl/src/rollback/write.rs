@@ -20,11 +20,14 @@ use rusd_proto::mvccpb::KeyValue;
 const BATCH_KEYS: usize = 128;
 const BATCH_BYTES: usize = 2 << 20;
 
-/// It is idempotent. A key that another client has changed is left for the comparison to report.
-async fn write_key(client: &Client, to: &Connection, entry: &Entry) -> Result<()> {
-    let key = entry.key.clone();
+/// The revision of a key that still is as the plan found it, which is 0 for an absent one.
+async fn unchanged_revision(
+    client: &Client,
+    to: &Connection,
+    entry: &Entry,
+) -> Result<Option<i64>> {
     let read = pb::RangeRequest {
-        key: key.clone(),
+        key: entry.key.clone(),
         ..pb::RangeRequest::default()
     };
     let record = client.range(to, read).await?.kvs.pop();
@@ -32,11 +35,33 @@ async fn write_key(client: &Client, to: &Connection, entry: &Entry) -> Result<()
         .map(KeyValue::decode)
         .transpose()
         .map_err(|error| error.to_string())?;
-    let revision = match (live, &entry.before) {
-        (None, None) => 0,
-        (Some(live), Some(before)) if live.lease == 0 && live.value == before => live.mod_revision,
-        _ => return Ok(()),
+    Ok(match (live, &entry.before) {
+        (None, None) => Some(0),
+        (Some(live), Some(before)) if live.lease == 0 && live.value == before => {
+            Some(live.mod_revision)
+        }
+        _ => None,
+    })
+}
+
+/// It is idempotent. A key that another client has changed is left for the comparison to report.
+///
+/// A key that a new plan creates needs no read, because its write compares too. A saved plan reads each key: many may
+/// need no write, and a full cluster would refuse even a write that changes nothing.
+async fn write_key(
+    client: &Client,
+    to: &Connection,
+    entry: &Entry,
+    is_new_plan: bool,
+) -> Result<()> {
+    let revision = match is_new_plan && entry.before.is_none() {
+        true => Some(0),
+        false => unchanged_revision(client, to, entry).await?,
     };
+    let Some(revision) = revision else {
+        return Ok(());
+    };
+    let key = entry.key.clone();
     let Some(value) = entry.after.clone() else {
         return client
             .delete_if_unchanged(to, key, revision)
@@ -55,9 +80,14 @@ async fn write_key(client: &Client, to: &Connection, entry: &Entry) -> Result<()
 }
 
 /// Empties the batch. Only the keys that have failed are retried.
-fn write_batch(cluster: &mut Cluster, batch: &mut Vec<Entry>) -> Result<()> {
+fn write_batch(cluster: &mut Cluster, batch: &mut Vec<Entry>, is_new_plan: bool) -> Result<()> {
     let written = cluster.retry(async |client, to| {
-        let results = join_all(batch.iter().map(|it| write_key(client, to, it))).await;
+        let results = join_all(
+            batch
+                .iter()
+                .map(|it| write_key(client, to, it, is_new_plan)),
+        )
+        .await;
         let mut failures = results.iter().map(Result::is_err);
         batch.retain(|_| failures.next() == Some(true));
         results.into_iter().collect()
@@ -79,6 +109,7 @@ struct Writer<'a, 'b> {
     cluster: &'a mut Cluster<'b>,
     file: &'a mut PlanFile,
     guard: Option<&'a mut Guard>,
+    is_new_plan: bool,
     done: usize,
 }
 
@@ -88,10 +119,10 @@ impl Writer<'_, '_> {
         let (prefix, mut batch, mut bytes) = (self.file.header.prefix.clone(), Vec::new(), 0);
         let mut flush = |cluster: &mut Cluster, batch: &mut Vec<Entry>| {
             let Some(guard) = self.guard.as_mut().filter(|_| !batch.is_empty()) else {
-                return write_batch(cluster, batch);
+                return write_batch(cluster, batch, self.is_new_plan);
             };
             batch.iter().for_each(|it| guard.note_write(it));
-            write_batch(cluster, batch)?;
+            write_batch(cluster, batch, self.is_new_plan)?;
             guard.check_if_due(cluster)
         };
         self.file.read(|entry| {
@@ -128,7 +159,12 @@ fn shrinks(entry: &Entry) -> bool {
 
 /// Webhooks and admission policies go first, because they can hide an API server from the guard.
 /// The keys that shrink go next, so that the prefix stays within a quota that both states fit into.
-pub fn all(cluster: &mut Cluster, file: &mut PlanFile, guard: Option<&mut Guard>) -> Result<()> {
+pub fn all(
+    cluster: &mut Cluster,
+    file: &mut PlanFile,
+    guard: Option<&mut Guard>,
+    is_new_plan: bool,
+) -> Result<()> {
     let has_early = guard.as_ref().is_some_and(|it| it.changes_admission);
     let is_early = |it: &Entry| has_early && kubernetes::admission_root(&it.key).is_some();
     cluster.start_phase();
@@ -136,6 +172,7 @@ pub fn all(cluster: &mut Cluster, file: &mut PlanFile, guard: Option<&mut Guard>
         cluster,
         file,
         guard,
+        is_new_plan,
         done: 0,
     };
     let mut needs_space = false;
