@@ -43,6 +43,8 @@ pub struct Details {
     pub tls_refusals: Option<Vec<(u64, TlsRefusal)>>,
     /// The IDs of the members that accept a socket, but answer no request over TLS in time.
     pub tls_unverified: Vec<u64>,
+    /// The number of its open client connections with a certificate, by the certificate's issuer.
+    pub client_issuers: Option<BTreeMap<String, u64>>,
     /// The IDs of the members in whose names it accepts requests without a signature.
     pub open_names: Vec<u64>,
     /// Whether its release admits a member that cannot be called back.

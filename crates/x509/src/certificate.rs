@@ -13,6 +13,7 @@ use std::net::IpAddr;
 
 const EC_PUBLIC_KEY: &[u8] = b"\x2a\x86\x48\xce\x3d\x02\x01";
 const UNCOMPRESSED_POINT: u8 = 4;
+const KEY_ID_BYTES_SHOWN: usize = 4;
 
 const ANY_PURPOSE: &[u8] = b"\x55\x1d\x25\x00";
 const SERVER_AUTH: &[u8] = b"\x2b\x06\x01\x05\x05\x07\x03\x01";
@@ -107,6 +108,16 @@ impl<'a> Certificate<'a> {
     /// The subject, for a message.
     pub fn subject_text(&self) -> String {
         self.subject.to_string()
+    }
+
+    /// The issuer, for a message. A new CA often has the name of the old one, so the start of its key identifier follows.
+    pub fn issuer_text(&self) -> String {
+        let Some(id) = self.extensions.authority_key_id else {
+            return self.issuer.to_string();
+        };
+        let start = id.iter().take(KEY_ID_BYTES_SHOWN);
+        let start = Vec::from_iter(start.map(|byte| format!("{byte:02X}")));
+        format!("{} (key {})", self.issuer, start.join(":"))
     }
 
     /// The end of its validity, in seconds since 1970.

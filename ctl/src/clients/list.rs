@@ -4,6 +4,7 @@ use super::members::Responses;
 use crate::top::{Traffic, layout, output_width, rate};
 use crate::{Result, text};
 use clap::ArgMatches;
+use jiff::Timestamp;
 use rusd_proto::rusdpb::OpenConnection;
 use serde::Serialize;
 use std::cmp::Ordering;
@@ -57,6 +58,10 @@ struct Row {
     /// In hexadecimal, as `etcdctl lease` takes them.
     leases: Vec<String>,
     has_more_leases: bool,
+    /// Of the client's certificate.
+    issuer: Option<String>,
+    /// In RFC 3339.
+    expires: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -67,6 +72,9 @@ struct Listing {
 
 impl Row {
     fn new(member: &str, connection: OpenConnection) -> Self {
+        let issuer = Some(connection.issuer).filter(|it| !it.is_empty());
+        // RFC 5280 writes "no expiry" as the last second of the year 9999, which is beyond a Timestamp.
+        let expires = Timestamp::from_second(connection.not_after).unwrap_or(Timestamp::MAX);
         Self {
             member: member.to_owned(),
             socket: connection.address.parse().ok(),
@@ -82,6 +90,8 @@ impl Row {
                 .map(|id| format!("{id:016x}"))
                 .collect(),
             has_more_leases: connection.has_more_leases,
+            expires: issuer.is_some().then(|| format!("{expires:.0}")),
+            issuer,
         }
     }
 
@@ -111,11 +121,20 @@ impl Row {
             age(self.age_seconds),
             self.member.clone(),
             self.address.clone(),
-            match self.users.is_empty() {
-                true => "-".into(),
-                false => format!("{} {}", self.kind, self.users.join(", ")),
-            },
+            self.client(),
         ]
+    }
+
+    fn client(&self) -> String {
+        match self.users.is_empty() {
+            true => "-".into(),
+            false => format!("{} {}", self.kind, self.users.join(", ")),
+        }
+    }
+
+    fn certificate_cells(&self) -> Option<[String; 4]> {
+        let (expires, issuer) = (self.expires.clone()?, self.issuer.clone()?);
+        Some([self.address.clone(), self.client(), expires, issuer])
     }
 }
 
@@ -179,6 +198,14 @@ impl Listing {
             output += "\n";
             output += &layout::table(&rows, &["AGE", "IN/S", "OUT/S", "REJECTED/S"], width);
         }
+        // Beside the rates, these columns would not fit into a terminal.
+        let mut rows =
+            vec![["ADDRESS", "CLIENT", "CERTIFICATE EXPIRES", "ISSUER"].map(String::from)];
+        rows.extend(self.connections.iter().filter_map(Row::certificate_cells));
+        if rows.len() > 1 {
+            output += "\n";
+            output += &layout::table(&rows, &["CLIENT"], width);
+        }
         let total: usize = self.members.iter().flat_map(|it| it.connections).sum();
         let (number, pages) = (page.number, total.div_ceil(page.rows).max(1));
         if number < pages {
@@ -225,6 +252,8 @@ mod tests {
             }),
             watches,
             leases: Vec::from_iter(0..leases),
+            issuer: ["", "CN=ca\x1b[2J"][usize::from(port == 11)].into(),
+            not_after: 1_800_000_000,
             ..OpenConnection::default()
         };
         let responses = vec![
@@ -265,10 +294,12 @@ mod tests {
         for part in [
             "b       unknown: refused",
             r"user eve\u001b[2J",
+            r"2027-01-15T08:00:00Z  CN=ca\u001b[2J",
             "Page 1 of 2. The next is --page=2.",
         ] {
             assert!(text.contains(part), "{text}");
         }
+        assert_eq!(text.matches("2027-01-15").count(), 1, "{text}");
         assert!(
             !text.contains('\x1b') && text.lines().all(|it| it.len() <= 80),
             "{text}"

@@ -41,7 +41,7 @@ pub fn command() -> Command {
         .args(selection_args())
         .group(ArgGroup::new("client").args(["for-user", "for-address"]).required(true).multiple(true));
     Command::new("clients")
-        .about("Lists the client connections of all members, with their rates, watches and leases")
+        .about("Lists the client connections of all members, with their rates, watches, leases and certificates")
         .after_help(NOTES)
         .args(selection_args())
         .args([

@@ -84,6 +84,7 @@ impl Caller {
             address: PeerAddress::Member,
             is_secure: false,
             certificate: None,
+            issuance: None,
         }))
     }
 

@@ -136,6 +136,7 @@ mod tests {
             certificate: certificate.map(|name| Certificate {
                 common_name: name.to_owned(),
             }),
+            issuance: None,
         }))
     }
 

@@ -203,5 +203,6 @@ pub fn caller() -> Caller {
         address: PeerAddress::Tcp(SocketAddr::from((Ipv4Addr::LOCALHOST, 4711))),
         is_secure: false,
         certificate: None,
+        issuance: None,
     }))
 }

@@ -21,5 +21,5 @@ pub mod tls;
 pub use connect::connect;
 pub use names::check_with_names;
 pub use names::{Retries, is_unresolved, lookup};
-pub use peer::{Certificate, Peer, PeerAddress};
+pub use peer::{Certificate, Issuance, Peer, PeerAddress};
 pub(crate) use reregister::Reregister;

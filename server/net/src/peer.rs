@@ -13,6 +13,8 @@ pub struct Peer {
     pub is_secure: bool,
     /// What the client proved with TLS; None unless certificates stand for users (`--client-cert-auth`).
     pub certificate: Option<Certificate>,
+    /// Of the certificate that this member has verified, whether or not certificates stand for users.
+    pub issuance: Option<Issuance>,
 }
 
 /// Where a client connects from.
@@ -41,4 +43,13 @@ impl fmt::Display for PeerAddress {
 pub struct Certificate {
     /// The common name of its subject, which is a user's name where certificates stand for users.
     pub common_name: String,
+}
+
+/// Who has issued a client certificate, and for how long.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Issuance {
+    /// The issuer's name, with the start of its key identifier.
+    pub issuer: String,
+    /// The end of the certificate's validity, in seconds since 1970.
+    pub not_after: i64,
 }

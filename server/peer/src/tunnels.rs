@@ -73,6 +73,8 @@ impl From<Claim> for Peer {
             certificate: claim
                 .common_name
                 .map(|common_name| Certificate { common_name }),
+            // The relaying member has verified the certificate, and lists it.
+            issuance: None,
         }
     }
 }

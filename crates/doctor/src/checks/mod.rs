@@ -4,6 +4,7 @@ mod adoption;
 mod availability;
 mod backup;
 mod backup_layout;
+mod client_issuers;
 mod data;
 mod exposure;
 mod files;
@@ -100,10 +101,11 @@ const NO_QUORUM: &str = "\"No quorum\" in docs/cluster.md lists the causes and t
 
 type Check = fn(&Observed<'_>, &mut Findings);
 
-const CHECKS: [(&str, Check); 27] = [
+const CHECKS: [(&str, Check); 28] = [
     ("endpoints", availability::endpoints),
     ("certificates", resources::certificates),
     ("peer-trust", peer_trust::handshakes),
+    ("client-issuers", client_issuers::count),
     ("health", availability::health),
     ("quorum", availability::quorum),
     ("membership", membership::automatic),

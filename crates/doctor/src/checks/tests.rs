@@ -1,3 +1,4 @@
+mod issuers;
 mod links;
 mod revisions;
 mod routine;
@@ -301,7 +302,7 @@ const CASES: &[Case] = &[
     (|c| c.list_is_current = false, Unchecked, "quorum", "stale", "nnn"),
     (|c| c.members[2].listed.is_learner = true, Warning, "quorum", "2 of 2", "nny"),
     (|c| { c.members[2].listed.is_learner = true; stop(c, 3) }, Warning, "health", "m3", "nny"),
-    (|c| c.members.clear(), Blocker, "endpoints", "Not checked: certificates, peer-trust, health", ""),
+    (|c| c.members.clear(), Blocker, "endpoints", "Not checked: certificates, peer-trust, client-issuers, health", ""),
     (|c| c.foreign_endpoints.push("http://x:1".into()), Blocker, "endpoints", "http://x:1", "yyy"),
     (|c| probe(c, 1).status.errors.push("memberID:2  alarm:NOSPACE ".into()), Blocker, "alarms", "for m2", "yyy"),
     (|c| probe(c, 1).status.errors.push("alarm:CORRUPT".into()), Blocker, "alarms", "member 0", "nnn"),

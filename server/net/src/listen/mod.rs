@@ -184,6 +184,7 @@ impl Listener {
             address,
             is_secure: false,
             certificate: None,
+            issuance: None,
         };
         Ok((connection, peer))
     }

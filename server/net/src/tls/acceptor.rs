@@ -6,7 +6,7 @@ use super::recheck::Handshake;
 use super::server_name::HidingIo;
 use super::verifier::Trust;
 use super::{Stream, address};
-use crate::{Peer, PeerAddress};
+use crate::{Issuance, Peer, PeerAddress};
 use rusd_settings::Security;
 use rusd_x509::{Certificate, Role};
 use rustls::ServerConfig;
@@ -108,6 +108,10 @@ impl Acceptor {
             {
                 address::check(&certificate, remote.ip()).await?;
             }
+            peer.issuance = Some(Issuance {
+                issuer: certificate.issuer_text(),
+                not_after: certificate.not_after(),
+            });
             if self.credentials.security.client_cert_auth {
                 let common_name = certificate.common_name().to_owned();
                 peer.certificate = Some(crate::Certificate { common_name });

@@ -178,6 +178,7 @@ mod tests {
             address: PeerAddress::Tcp(SocketAddr::from(([127, 0, 0, 1], 4711))),
             is_secure: false,
             certificate: None,
+            issuance: None,
         });
         let mut headers = HeaderMap::new();
         for (name, value) in fields {

@@ -177,6 +177,7 @@ impl Selected {
 
     fn message(&self, window_seconds: f64) -> OpenConnection {
         let (leases, has_more_leases) = self.open.leases();
+        let issuance = self.open.peer.issuance.as_ref();
         OpenConnection {
             address: self.open.peer.address.to_string(),
             kind: self.kind.into(),
@@ -186,6 +187,8 @@ impl Selected {
             watches: self.open.watches() as u64,
             leases,
             has_more_leases,
+            issuer: issuance.map(|it| it.issuer.clone()).unwrap_or_default(),
+            not_after: issuance.map_or(0, |it| it.not_after),
         }
     }
 }
@@ -257,6 +260,10 @@ mod tests {
                 certificate: certificate.map(|name| Certificate {
                     common_name: name.into(),
                 }),
+                issuance: certificate.map(|name| rusd_net::Issuance {
+                    issuer: format!("CN=ca of {name}"),
+                    not_after: 1,
+                }),
             });
             let share = Arc::new(Memory::new(&MemoryBudget::AMPLE.clients)).share();
             self.1.push(Box::new(
@@ -305,6 +312,18 @@ mod tests {
         assert!(Filter::new(&Caller::member(), "", "host").is_err());
         member.1.truncate(1);
         assert_eq!(member.list("", ""), [all[0]]);
+    }
+
+    #[test]
+    fn every_connection_with_a_certificate_counts_for_an_issuer() {
+        let mut member = Member::new();
+        member.connect("192.0.2.1:1", None, &[]);
+        for number in 0..60 {
+            member.connect("192.0.2.1:2", Some(&(number / 2).to_string()), &[]);
+        }
+        let mut counts = member.0.table.get().unwrap().issuers();
+        assert_eq!(counts.remove("further CAs"), Some(20));
+        assert_eq!(Vec::from_iter(counts.into_values()), [2; 20]);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use super::renewed::Renewed;
 use crate::{Caller, ConnectionId, Peer};
 use rusd_net::listen::memory::Share;
 use rusd_proto::etcdserverpb::LeaseKeepAliveResponse;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
@@ -15,6 +15,8 @@ use tokio::sync::Semaphore;
 
 /// A connection keeps so many users whose rows have left the accounts.
 const USERS_MAX: usize = 16;
+/// So many issuers are counted by name. The others are counted together.
+const ISSUERS_MAX: usize = 20;
 
 /// See the module. The limit of client connections bounds it.
 #[derive(Debug, Default)]
@@ -76,6 +78,19 @@ impl ConnectionTable {
     pub(super) fn all(&self) -> Vec<Arc<Open>> {
         lock(&self.open).values().cloned().collect()
     }
+
+    /// The number of connections with a certificate, by its issuer.
+    pub(crate) fn issuers(&self) -> BTreeMap<String, u64> {
+        let (all, mut counts) = (self.all(), BTreeMap::new());
+        for issuance in all.iter().filter_map(|it| it.peer.issuance.as_ref()) {
+            let issuer = issuance.issuer.as_str();
+            let fits = counts.len() < ISSUERS_MAX || counts.contains_key(issuer);
+            let issuer = if fits { issuer } else { "further CAs" };
+            *counts.entry(issuer).or_default() += 1;
+        }
+        let owned = |(issuer, count): (&str, u64)| (issuer.to_owned(), count);
+        counts.into_iter().map(owned).collect()
+    }
 }
 
 impl Open {
@@ -125,6 +140,11 @@ impl Open {
 }
 
 impl Usage {
+    /// None until the listeners have given their table. `--usage-tracking` does not affect it.
+    pub(crate) fn connections(&self) -> Option<Arc<ConnectionTable>> {
+        self.meter.table.get().cloned()
+    }
+
     /// Records the responses of a new stream of renewals.
     pub(crate) fn renewals(&self, caller: &Caller) -> impl Fn(&LeaseKeepAliveResponse) + use<> {
         let open = self.meter.open(&caller.peer);

@@ -99,18 +99,20 @@ impl Api {
                 tokens,
             )
             .await;
-            let files = setup.certificates.clone();
+            let (files, connections) = (setup.certificates.clone(), self.usage.connections());
             let collect = move || {
                 let chains = files.into_iter().map(CertificateFile::read).collect();
                 (
                     scrape(&metric_prefixes()),
                     Counts::of(&scrape(recent::METRICS)),
                     chains,
+                    connections.map(|it| it.issuers()),
                 )
             };
             // Totals that are older than the window's would look like a restart of the counters.
             let window = locked(&self.insight.samples).window.clone();
-            let (metrics, totals, chains) = tokio::task::spawn_blocking(collect).await.ok()?;
+            let (metrics, totals, chains, issuers) =
+                tokio::task::spawn_blocking(collect).await.ok()?;
             let totals = self.policies.add_rejections(totals);
             let mut details = setup.examine_directories().await;
             let mut recent = window.recent(self.insight.created.elapsed(), &totals);
@@ -118,6 +120,7 @@ impl Api {
                 recent = recent.with_rejected_client(self.most_rejected_client().await);
             }
             details.recent = Some(recent);
+            details.client_issuers = issuers;
             details.quotas = Some(self.policies.fullest_quotas(&*self.context.views.load()));
             details.dead_peer_urls = Some(dead_peer_urls);
             (details.peer_faults, details.rivals) = (peers.peer_faults(), peers.rivals());
