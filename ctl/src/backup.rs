@@ -23,6 +23,7 @@ pub fn command() -> Command {
         .args([
             switch("take-over", "Make this cluster's data the archive's newest line; other lines stay restorable"),
             switch("end-encryption", "Continue an encrypted archive in plain text"),
+            switch("prove", "Then have the member restore the archive, and compare the result with its own data"),
             Arg::new("timeout").long("timeout").value_name("DURATION").default_value("1h")
                 .value_parser(crate::cli::duration).help("How long to wait"),
         ]);
@@ -54,10 +55,25 @@ fn lacks_command(member: &Connection) -> String {
 
 fn progress(response: &BackupNowResponse) -> String {
     match (response.failure.as_str(), response.uploading) {
+        ("", _) if response.proving => "restoring the archive for the proof".to_owned(),
         ("", true) => "uploading a base snapshot".to_owned(),
         ("", false) => "waiting until the member may upload to the archive".to_owned(),
         (failure, _) => format!("retrying: {}", text::printable(failure)),
     }
+}
+
+fn outcome_text(response: &BackupNowResponse, is_json: bool) -> Result<String> {
+    let (revision, timeline, proved) = (response.revision, response.timeline, response.proved);
+    if is_json {
+        let object =
+            serde_json::json!({"revision": revision, "timeline": timeline, "proved": proved});
+        return text::json(&object);
+    }
+    let mut output = format!("Revision {revision} is restorable from timeline {timeline}.\n");
+    if proved {
+        output += "A restore matches the member's data.\n";
+    }
+    Ok(output)
 }
 
 /// Returns the output.
@@ -72,6 +88,7 @@ pub async fn run(args: &ArgMatches) -> Result<String> {
         ticket: 0,
         take_over: args.get_flag("take-over"),
         end_encryption: args.get_flag("end-encryption"),
+        prove: args.get_flag("prove"),
     };
     let began = Instant::now();
     let (mut shown, mut worked) = (began, began);
@@ -100,16 +117,14 @@ pub async fn run(args: &ArgMatches) -> Result<String> {
                 continue;
             }
         };
+        if response.done && request.prove && !response.proved {
+            return Err(format!(
+                "the backup is complete, but {} cannot prove it on request: ask a member that runs rusd 2.1 or later",
+                member.url
+            ));
+        }
         if response.done {
-            let (revision, timeline) = (response.revision, response.timeline);
-            return match settings.json {
-                true => {
-                    text::json(&serde_json::json!({"revision": revision, "timeline": timeline}))
-                }
-                false => Ok(format!(
-                    "Revision {revision} is restorable from timeline {timeline}.\n"
-                )),
-            };
+            return outcome_text(&response, settings.json);
         }
         if response.failure.is_empty() {
             worked = Instant::now();

@@ -20,6 +20,8 @@ pub struct Order {
     pub takes_over: bool,
     /// Continue an encrypted archive in plain text.
     pub ends_encryption: bool,
+    /// Then restore the newest point, and compare it with the member's state.
+    pub proves: bool,
 }
 
 /// How far an [`Order`] has come.
@@ -31,10 +33,12 @@ pub enum Standing {
         ticket: u64,
         /// Whether the member uploads yet.
         is_uploading: bool,
+        /// Whether only the proof remains.
+        is_proving: bool,
         /// The error that the member is retrying after.
         failure: Option<String>,
     },
-    /// This base snapshot is restorable.
+    /// This base snapshot is restorable, and a proof that was asked for has passed.
     Done {
         /// Its timeline.
         timeline: u32,

@@ -73,6 +73,11 @@ func TestAProofSaysWhatItHasVerified(t *testing.T) {
 		m.liveAndCompact(t)
 		m.awaitArchived(t, url)
 		m.awaitFinding(t, finding)
+		if len(flags) == 1 {
+			m.backUp(t, 2, "ask a member that has --backup-identity", "--prove")
+		} else {
+			m.backUp(t, 0, "A restore matches", "--prove")
+		}
 		equal(t, "a failed proof", strings.Contains(m.LogTail(10_000), "the proof of the backup failed"), false)
 		m.Close()
 	}

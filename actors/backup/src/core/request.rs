@@ -1,7 +1,8 @@
 //! `rusdctl backup now`. The member that is asked becomes an uploader, uploads a base snapshot, reads it back, and
-//! lists the archive once more.
+//! lists the archive once more. With `--prove`, a [proof](super::proofs) follows.
 
 use super::Core;
+use super::proofs::Ordered;
 use rusd_backup_archive::{Base, Kind};
 use rusd_messages::backup::{Order, Standing};
 
@@ -28,6 +29,10 @@ impl Core {
             let text = "this member has --backup-recipient: remove that from all members before you end encryption";
             return Standing::Refused(text.to_owned());
         }
+        if order.proves && self.options.recipients != 0 && !self.options.has_identity {
+            let text = "this member cannot decrypt the archive for a proof: ask a member that has --backup-identity";
+            return Standing::Refused(text.to_owned());
+        }
         let ticket = match order.ticket {
             0 => self.begin_request(order),
             ticket => ticket,
@@ -40,8 +45,14 @@ impl Core {
         let request = *request;
         self.drive();
         let failure = self.failures.since(request.since_ms);
-        match (request.base.filter(|_| request.is_done), failure) {
-            (Some((base, _)), _) => Standing::Done {
+        let base = request.base.filter(|_| request.is_done);
+        let is_proving = match self.ordered_proof() {
+            _ if !order.proves || base.is_none() => false,
+            Some(Err(reason)) => return Standing::Refused(reason.to_owned()),
+            result => result.is_none(),
+        };
+        match (base, failure) {
+            (Some((base, _)), _) if !is_proving => Standing::Done {
                 timeline: base.timeline,
                 revision: base.point.revision,
             },
@@ -54,6 +65,7 @@ impl Core {
             (_, error) => Standing::Running {
                 ticket,
                 is_uploading: self.status().is_uploading,
+                is_proving,
                 failure: error.map(|it| it.text.clone()),
             },
         }
@@ -75,6 +87,9 @@ impl Core {
             base: None,
             is_done: false,
         });
+        if order.proves {
+            self.proofs.ordered = Some(Ordered::Waiting);
+        }
         self.survey_all();
         (self.upload_due_ms, self.maintenance.due_ms) = (self.now_ms, self.now_ms);
         ticket
@@ -87,7 +102,10 @@ impl Core {
 
     pub(super) fn expire_request(&mut self) {
         let now_ms = self.now_ms;
-        (self.request).take_if(|it| now_ms > it.polled_ms + ABANDONED_MS);
+        let is_abandoned = |it: &mut Request| now_ms > it.polled_ms + ABANDONED_MS;
+        if self.request.take_if(is_abandoned).is_some() {
+            self.proofs.ordered = None;
+        }
     }
 
     pub(super) fn is_base_requested(&self) -> bool {

@@ -16,6 +16,7 @@ pub const TAKE_OVER: Order = Order {
     ticket: 0,
     takes_over: true,
     ends_encryption: false,
+    proves: false,
 };
 
 /// Runs two clusters, each with so many writes in an interval.

@@ -433,6 +433,85 @@ fn a_proof_that_finds_damage_fails_and_the_next_one_passes() {
     assert!(!health.has_proof_failed && health.proof.is_some());
 }
 
+const PROVE: Order = Order {
+    ticket: 0,
+    takes_over: false,
+    ends_encryption: false,
+    proves: true,
+};
+
+#[test]
+fn an_ordered_proof_ends_once_the_member_reports_it() {
+    for (interval_ms, at) in [(None, 0), (Some(86_400_000), 2)] {
+        let store = Store::new(0);
+        let mut cluster = Cluster::new(&store, 3, config());
+        cluster.verify_interval_ms = interval_ms;
+        cluster.restart_all();
+        // The test's nodes perform proofs only while this is set.
+        cluster.verify_interval_ms = Some(0);
+        cluster.run(3_000, 1);
+        let plain = order(&mut cluster, at, Order::default());
+        assert!(matches!(plain, Standing::Done { .. }) && cluster.provers.is_empty());
+        let mut last = None;
+        for _ in 0..2 {
+            let ended = order(&mut cluster, at, PROVE);
+            assert!(matches!(ended, Standing::Done { .. }), "{ended:?}");
+            let proof = cluster.nodes[at].core.health().proof;
+            assert!(proof > std::mem::replace(&mut last, proof));
+        }
+        cluster.run(20_000, 1);
+        assert_eq!(cluster.provers, [cluster.nodes[at].id; 2]);
+    }
+}
+
+#[test]
+fn an_ordered_proof_clears_a_failed_one() {
+    let store = Store::new(0);
+    let mut cluster = proving(&store, 1);
+    cluster.run(9_500, 1);
+    flip(&store, store.names(".seg").last().unwrap());
+    cluster.run(1_000, 1);
+    assert!(cluster.nodes[0].core.health().has_proof_failed);
+    let ended = order(&mut cluster, 0, PROVE);
+    assert!(matches!(ended, Standing::Done { .. }), "{ended:?}");
+    assert!(!cluster.nodes[0].core.health().has_proof_failed && has_no_failure(&cluster));
+}
+
+#[test]
+fn an_ordered_proof_fails_without_a_restore() {
+    let keys = tempfile::tempdir().unwrap();
+    let (recipients, key) = new_key(keys.path(), "key");
+    for (identity, reason) in [
+        (None, "--backup-identity"),
+        (Some(key), "only its checksums"),
+    ] {
+        let store = Store::new(0);
+        let mut cluster = proving(&store, 1);
+        (cluster.recipients, cluster.identity) = (recipients.clone(), identity);
+        cluster.has_room = false;
+        cluster.restart_all();
+        cluster.run(3_000, 1);
+        let ended = order(&mut cluster, 0, PROVE);
+        assert!(
+            matches!(&ended, Standing::Refused(text) if text.contains(reason)),
+            "{ended:?}"
+        );
+    }
+}
+
+#[test]
+fn an_abandoned_order_has_no_later_proof() {
+    let store = Store::new(0);
+    let mut cluster = started(&store, 1);
+    cluster.verify_interval_ms = Some(0);
+    store.denied.set(Some("/base/"));
+    cluster.nodes[0].core.order(PROVE);
+    cluster.run(11_000, 1);
+    store.denied.set(None);
+    cluster.run(20_000, 1);
+    assert!(cluster.provers.is_empty());
+}
+
 /// The figures in docs/dev/backup.md are these, for a day.
 #[test]
 fn the_requests_of_ten_minutes_are_as_documented() {

@@ -33,7 +33,8 @@ fn explain(reason: &str) -> (&'static str, &'static str) {
         ),
         "damaged" => (
             "an object of the archive is damaged or lost",
-            "Run `rusdutl backup verify URL`.",
+            "Run `rusdctl backup now`, which uploads a new base snapshot. `rusdutl backup verify URL` shows which \
+             earlier points are lost.",
         ),
         "foreign" => (
             "it cannot show that it has the archive's newest write, so this cluster has no backup",
@@ -254,9 +255,13 @@ pub fn proof(cluster: &Observed<'_>, found: &mut Findings) {
             format!("A restore matched the cluster {ago} ago, and took {took}.")
         }
     };
-    let remedy = "Run `rusdutl backup verify URL`. The member's log has the error.";
-    if let Some(member) = members().find(|it| is_set(it, "rusd_backup_proof_failed")) {
+    let remedy =
+        "Run `rusdctl backup now --prove`, which uploads a new base snapshot and restores it.";
+    // A member lists the archive after its failure. So a proof that it has not seen yet has come later.
+    let has_failed = |it| is_set(it, "rusd_backup_proof_failed") && latest(it) >= latest(best);
+    if let Some(member) = members().find(|it| has_failed(*it)) {
         let message = format!("The last proof failed on {}. {message}", member.name());
+        let remedy = format!("{remedy} The member's log has the error.");
         found.add(Level::Warning, message, remedy);
     } else if interval > 0.0 && unproven > 2.0 * interval + AGE_SECONDS_MAX {
         found.add(
@@ -265,11 +270,10 @@ pub fn proof(cluster: &Observed<'_>, found: &mut Findings) {
             remedy,
         );
     } else if times(best).1 > times(best).0 {
-        let remedy = "A restore needs free disk space and memory on a member, and --backup-identity if the archive is \
-                      encrypted. Or run `rusdutl backup verify URL` elsewhere.";
+        let remedy = "Give a member free disk space and memory, and --backup-identity if the archive is encrypted. \
+                      Then run `rusdctl backup now --prove` at that member.";
         found.add(Level::Unchecked, message, remedy);
     } else if latest(best) == 0.0 {
-        let remedy = "Run `rusdutl backup verify URL` to try one now.";
         found.add(Level::Unchecked, message, remedy);
     } else {
         found.ok(message);

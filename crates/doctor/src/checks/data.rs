@@ -91,7 +91,7 @@ pub fn agreement(cluster: &Observed<'_>, found: &mut Findings) {
                     }
                     _ if error.contains("compacted") => "Run again after the next write.",
                     _ if member.listed.is_standby() => {
-                        "A learner serves no hash. Check its data with a drill."
+                        "A learner serves no hash, so this finding stays. A drill checks its data."
                     }
                     _ if member.listed.is_learner => "Run again after promoting the learner.",
                     _ if cluster.observer == Observer::Member => "Run `rusdctl doctor`.",

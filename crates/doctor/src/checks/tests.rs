@@ -626,6 +626,22 @@ fn a_proof_is_ok_only_if_a_recent_restore_has_matched() {
         }
         let found = diagnose(&cluster).findings.into_iter().find(|it| it.check == "backup-proof").unwrap();
         assert!(found.level == level && found.message.contains(text), "{found:?}");
+        assert!(found.remedy.iter().all(|it| it.contains("`rusdctl backup now --prove`")), "{found:?}");
+    }
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_later_proof_on_another_member_clears_a_failure() {
+    for (time, level) in [(9, Warning), (10, Level::Ok)] {
+        let mut cluster = healthy(2);
+        for (id, own) in [(1, "proof_failed 1"), (2, &*format!("proof_timestamp_seconds {time}"))] {
+            for figure in [own, "proof_timestamp_seconds 9", "unproven_seconds 1", "newest_point_timestamp_seconds 5"] {
+                add_metric(&mut cluster, id, &format!("rusd_backup_{figure}"));
+            }
+        }
+        let found = diagnose(&cluster).findings.into_iter().find(|it| it.check == "backup-proof").unwrap();
+        assert_eq!(found.level, level, "{found:?}");
     }
 }
 

@@ -34,19 +34,22 @@ impl Api {
                 ticket: request.ticket,
                 takes_over: request.take_over,
                 ends_encryption: request.end_encryption,
+                proves: request.prove,
             };
             let (reply, pending) = Reply::channel();
             port.tell(BackUp { order, reply }).map_err(refused)?;
             match unfailing(pending).await? {
-                Standing::Running { ticket, is_uploading, failure } => Ok(BackupNowResponse {
+                Standing::Running { ticket, is_uploading, is_proving, failure } => Ok(BackupNowResponse {
                     ticket,
                     uploading: is_uploading,
+                    proving: is_proving,
                     failure: failure.unwrap_or_default(),
                     ..BackupNowResponse::default()
                 }),
                 Standing::Done { timeline, revision } => Ok(BackupNowResponse {
                     ticket: request.ticket,
                     done: true,
+                    proved: request.prove,
                     timeline,
                     revision,
                     ..BackupNowResponse::default()
