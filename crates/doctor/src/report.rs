@@ -84,7 +84,7 @@ impl Level {
 }
 
 /// One result of a check.
-#[derive(Debug, Serialize)]
+#[derive(Clone, Debug, Serialize)]
 pub struct Finding {
     /// How serious it is.
     pub level: Level,
@@ -94,6 +94,9 @@ pub struct Finding {
     pub message: String,
     /// None only at the level `Ok`.
     pub remedy: Option<String>,
+    /// Whether it is unchecked only because a latency has too few samples so far.
+    #[serde(skip)]
+    pub lacks_samples: bool,
 }
 
 impl From<Report> for DoctorResponse {

@@ -2,7 +2,7 @@
 
 use crate::text;
 use rusd_doctor::observed::Cluster;
-use rusd_doctor::report::{Level, MemberReport, Report};
+use rusd_doctor::report::{Finding, Level, MemberReport, Report};
 use rusd_doctor::units::quota_text;
 
 /// The report for people. Without `lists_ok`, findings that are ok are only counted, and neighbors share a remedy.
@@ -38,8 +38,8 @@ pub fn tables(report: &Report, cluster: &Cluster, lists_ok: bool) -> String {
         }
     }
     let mut findings = vec![["LEVEL", "CHECK", "FINDING"].map(String::from)];
-    let all = report.findings.iter();
-    let listed = Vec::from_iter(all.filter(|it| lists_ok || it.level != Level::Ok));
+    let all = folded(&report.findings);
+    let listed = Vec::from_iter(all.iter().filter(|it| lists_ok || it.level != Level::Ok));
     for (at, finding) in listed.iter().enumerate() {
         let level = finding.level.name();
         findings.push([level, finding.check.into(), finding.message.clone()]);
@@ -51,13 +51,8 @@ pub fn tables(report: &Report, cluster: &Cluster, lists_ok: bool) -> String {
         }
     }
     let [blockers, warnings, unchecked, ok] =
-        [Level::Blocker, Level::Warning, Level::Unchecked, Level::Ok].map(|level| {
-            report
-                .findings
-                .iter()
-                .filter(|it| it.level == level)
-                .count()
-        });
+        [Level::Blocker, Level::Warning, Level::Unchecked, Level::Ok]
+            .map(|level| all.iter().filter(|it| it.level == level).count());
     if lists_ok || findings.len() > 1 {
         sections.push(text::table(&findings));
     }
@@ -69,6 +64,28 @@ pub fn tables(report: &Report, cluster: &Cluster, lists_ok: bool) -> String {
         "Blockers: {blockers}. Warnings: {warnings}. Unchecked: {unchecked}.{omitted}\n"
     ));
     sections.join("\n")
+}
+
+/// A new cluster lacks samples for each latency of each member. One line stands for all those findings.
+fn folded(findings: &[Finding]) -> Vec<Finding> {
+    let (lacking, mut all): (Vec<_>, Vec<_>) =
+        findings.iter().cloned().partition(|it| it.lacks_samples);
+    let mut checks = Vec::from_iter(lacking.iter().map(|it| it.check));
+    checks.dedup();
+    if let Some(first) = lacking.first() {
+        let (checks, remedy) = (
+            checks.join(" and "),
+            first.remedy.as_deref().unwrap_or_default(),
+        );
+        all.push(Finding {
+            check: "latency",
+            message: format!("Too few samples for {checks}. {remedy}"),
+            remedy: None,
+            ..*first
+        });
+        all.sort_by_key(|it| it.level);
+    }
+    all
 }
 
 fn member_row(member: &MemberReport, rusd_version: Option<&str>) -> [String; 10] {
@@ -91,4 +108,36 @@ fn member_row(member: &MemberReport, rusd_version: Option<&str>) -> [String; 10]
         member.peer_round_trip_p99_seconds.map(text::millis),
     ]
     .map(|cell| cell.unwrap_or_else(|| "-".into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn findings_that_lack_samples_share_one_line() {
+        let finding = |check, lacks_samples| Finding {
+            level: Level::Unchecked,
+            check,
+            message: "Unknown.".into(),
+            remedy: Some("Wait.".into()),
+            lacks_samples,
+        };
+        let lacking = ["disk", "disk", "network", "network"].map(|it| finding(it, true));
+        let report = Report {
+            blocked: false,
+            cluster_id: None,
+            backup_age_seconds: None,
+            members: Vec::new(),
+            findings: [&lacking[..], &[finding("disk", false)]].concat(),
+        };
+        let expected = "LEVEL      CHECK    FINDING
+unchecked  disk     Unknown.
+                    Remedy: Wait.
+unchecked  latency  Too few samples for disk and network. Wait.
+
+Blockers: 0. Warnings: 0. Unchecked: 2.
+";
+        assert_eq!(tables(&report, &Cluster::default(), false), expected);
+    }
 }

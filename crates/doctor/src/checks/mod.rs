@@ -75,6 +75,17 @@ impl Findings {
             check: self.check,
             message,
             remedy,
+            lacks_samples: false,
+        });
+    }
+
+    fn lacks_samples(&mut self, message: String) {
+        self.list.push(Finding {
+            level: Level::Unchecked,
+            check: self.check,
+            message,
+            remedy: Some("Run again in a few minutes, after more writes.".into()),
+            lacks_samples: true,
         });
     }
 
@@ -85,6 +96,7 @@ impl Findings {
             check: self.check,
             message,
             remedy: None,
+            lacks_samples: false,
         });
     }
 
@@ -173,6 +185,7 @@ pub fn diagnose(cluster: &Cluster, details: &DetailsById) -> Report {
             remedy: Some(format!(
                 "Set --endpoints to the client URL of a running voter. {NO_QUORUM}"
             )),
+            lacks_samples: false,
         });
     }
     findings.sort_by_key(|finding| finding.level);

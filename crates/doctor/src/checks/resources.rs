@@ -85,12 +85,10 @@ pub fn disk(cluster: &Observed<'_>, found: &mut Findings) {
             let histogram = metrics.histogram(metric, |_| true);
             match histogram.quantile(0.99) {
                 None => {
-                    let message = format!("{name} has not measured a {what} yet.");
-                    found.add(Level::Unchecked, message, "Run again after some writes.");
+                    found.lacks_samples(format!("{name} has not measured a {what} yet."));
                 }
                 Some(p99) if p99 > limit && histogram.is_too_small_for(limit) => {
-                    let message = format!("{name} has too few samples for a {what} p99.");
-                    found.add(Level::Unchecked, message, "Run again after some writes.");
+                    found.lacks_samples(format!("{name} has too few samples for a {what} p99."));
                 }
                 Some(p99) if p99 > limit => found.add(
                     Level::Warning,
@@ -159,11 +157,9 @@ pub fn network(cluster: &Observed<'_>, found: &mut Findings) {
             _ if !cluster.members.iter().any(|it| delays_writes(member, it)) => {}
             None if member.metrics().is_none() => unknown.push(member),
             None => unmeasured.push(member),
-            Some(p99) if p99 > ROUND_TRIP_SECONDS_MAX && !has_slow_peer(cluster, member) => found.add(
-                Level::Unchecked,
-                format!("{name} has too few samples for a peer round trip p99."),
-                "Run again later.",
-            ),
+            Some(p99) if p99 > ROUND_TRIP_SECONDS_MAX && !has_slow_peer(cluster, member) => {
+                found.lacks_samples(format!("{name} has too few samples for a peer round trip p99."));
+            }
             Some(p99) if p99 > ROUND_TRIP_SECONDS_MAX => found.add(
                 Level::Warning,
                 format!("The peer round trip p99 of {name} is {}.", millis(p99)),
@@ -172,17 +168,12 @@ pub fn network(cluster: &Observed<'_>, found: &mut Findings) {
             Some(_) => {}
         }
     }
-    for (members, remedy) in [
-        (unmeasured, "Run again in a minute."),
-        (unknown, SERVE_METRICS),
-    ] {
-        if !members.is_empty() {
-            found.add(
-                Level::Unchecked,
-                format!("No peer round trip is known for {}.", names(members)),
-                remedy,
-            );
-        }
+    let message = |members| format!("No peer round trip is known for {}.", names(members));
+    if !unmeasured.is_empty() {
+        found.lacks_samples(message(unmeasured));
+    }
+    if !unknown.is_empty() {
+        found.add(Level::Unchecked, message(unknown), SERVE_METRICS);
     }
     found.otherwise_ok(format!(
         "The peer round trip p99 is at most {}.",

@@ -55,6 +55,7 @@ fn one_slow_sample_of_few_is_no_warning() {
                 !is_slow,
                 "{bucket}"
             );
+            assert_eq!(report.findings.iter().any(|it| it.lacks_samples), !is_slow);
         }
     }
 }
