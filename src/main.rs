@@ -52,7 +52,8 @@ fn main() -> ExitCode {
 fn check(config: &Config, warnings: &[Warning]) -> ExitCode {
     match server::check_files(config) {
         Ok(of_files) => {
-            for warning in warnings.iter().map(ToString::to_string).chain(of_files) {
+            let warnings = warnings.iter().filter(|it| !it.is_routine);
+            for warning in warnings.map(ToString::to_string).chain(of_files) {
                 eprintln!("warning: {warning}");
             }
             print("the configuration is valid")
@@ -102,7 +103,7 @@ fn serve(mut config: Config, warnings: &[Warning]) -> ExitCode {
         );
         return ExitCode::FAILURE;
     }
-    let _flushed_last = match logging::init(&config.logging) {
+    let _flushed_last = match logging::init_for_member(&config) {
         Ok(guard) => guard,
         Err(error) => {
             logging::early(
@@ -123,7 +124,7 @@ fn serve(mut config: Config, warnings: &[Warning]) -> ExitCode {
     let has_data = DataDir::has_data(&config.member.data_dir);
     info!(fields = %config.summary(has_data), "starting an etcd server");
     for warning in warnings {
-        warn!("{warning}");
+        warn!(routine = warning.is_routine, "{warning}");
     }
     rusd_process::raise_open_files_limit();
     // A second start would force another new cluster, or get another temporary directory.

@@ -268,6 +268,7 @@ impl Server {
         let split = !listen.client_http_urls.is_empty();
         if !split {
             warn!(
+                routine = true,
                 "Running http and grpc server on single port. This is not recommended for production."
             );
         }

@@ -15,7 +15,7 @@ pub(super) fn greet(listen: &Listen, data_dir: &Path, is_dev: bool) {
     let Some(endpoint) = listen.client_urls.first().map(reachable) else {
         return;
     };
-    rusd_process::logging::tell_terminal(&text(listen, &endpoint, data_dir, is_dev));
+    rusd_process::logging::show_greeting(&text(listen, &endpoint, data_dir, is_dev));
     if is_dev {
         if let Err(error) = super::throwaway::claim(data_dir) {
             tracing::warn!(%error, "cannot mark the temporary directory; it stays if this server is killed");

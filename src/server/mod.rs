@@ -49,6 +49,8 @@ use tracing::{info, warn};
 
 /// A started member that has no leader after this time answers probes at its client URLs.
 const QUORUM_WAIT: Duration = Duration::from_secs(3);
+/// On a terminal, a start that takes longer shows its log.
+const QUIET_START: Duration = Duration::from_secs(5);
 
 /// Why a server that served well does not go on.
 #[derive(Clone, Copy, Debug)]
@@ -65,6 +67,10 @@ pub fn run(config: Config) -> Result<Ended, ServeError> {
     // Signals are listened for all the time, also while the start waits for the disk.
     let signals = runtime("signals", 1)?;
     let mut signal = signals.spawn(rusd_process::stop_signal());
+    signals.spawn(async {
+        tokio::time::sleep(QUIET_START).await;
+        rusd_process::logging::show_slow_start();
+    });
     rusd_rpc::http::health::init();
     rusd_rpc::http::metrics::init();
     rusd_process::metrics::init();

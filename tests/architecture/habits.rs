@@ -54,6 +54,7 @@ const TIMERS: &[(&str, usize, &str)] = &[
     ("server/net/src/discovery/srv.rs", 1, "retries a DNS lookup before the member exists"),
     ("server/net/src/discovery/service.rs", 1, "retries the discovery service before the member exists"),
     ("server/disk/src/revert/mod.rs", 1, "waits out a crashed member's promise not to vote"),
+    ("src/server/mod.rs", 1, "a slow start shows its log on a terminal"),
     ("src/server/runtimes.rs", 1, "spares each request's timer a system call"),
     ("server/rpc/src/http/gateway/mod.rs", 1, "repeats a progress request for one watch of the console"),
     ("server/rpc/src/http/health.rs", 3, "one probe waits for a leader, or for links"),

@@ -56,6 +56,21 @@ fn the_documented_file_is_the_defaults() {
 }
 
 #[test]
+fn the_shipped_files_cause_only_routine_warnings() {
+    let real = |words: &[&str]| {
+        let warnings = serve(words).1.into_iter();
+        Vec::from_iter(warnings.filter(|it| !it.is_routine).map(|it| it.message))
+    };
+    let examples = fs::read_dir(repository("config")).unwrap();
+    let examples = examples.map(|it| it.unwrap().path());
+    for path in examples.chain([repository("packaging/debian/rusd.toml")]) {
+        assert_eq!(real(&["--config", path.to_str().unwrap()]), [""; 0]);
+    }
+    let with_peer = "--initial-cluster=default=http://localhost:2380,b=http://localhost:1";
+    assert!(real(&[with_peer]).concat().contains("default name"));
+}
+
+#[test]
 fn a_size_of_log_files_is_refused_with_the_value_and_the_bounds() {
     let load = |bytes: u64| {
         let word = format!("--raft-log-segment-bytes={bytes}");

@@ -41,6 +41,8 @@ impl Place {
 pub struct Warning {
     /// What is odd, and what to do about it.
     pub message: String,
+    /// Whether it is logged only because etcd logs it. A terminal and `rusd check-config` omit it.
+    pub is_routine: bool,
 }
 
 impl Warning {
@@ -48,6 +50,7 @@ impl Warning {
     pub(super) fn new(message: impl Into<String>) -> Self {
         Warning {
             message: message.into(),
+            is_routine: false,
         }
     }
 }

@@ -25,6 +25,7 @@ func TestCheckConfigReadsFilesAndCreatesNone(t *testing.T) {
 		output          string
 	}{
 		{flags: "--log-outputs=log --audit-log=audit --wal-dir=wal", output: valid},
+		{flags: "--initial-cluster=default=http://localhost:2380,b=http://127.0.0.1:1", output: "default name"},
 		{flags: "--name=a --initial-cluster=b=http://127.0.0.1:1", output: valid},
 		{flags: https + "--auto-tls --peer-auto-tls", output: valid},
 		{flags: https + pair + own.KeyFile, output: valid},

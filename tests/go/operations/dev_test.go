@@ -3,6 +3,7 @@ package operations
 import (
 	"bufio"
 	"encoding/json"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -139,28 +140,61 @@ func TestDevStopsAtAHangupUnlessThatWasIgnored(t *testing.T) {
 	}
 }
 
-func TestOnlyATerminalWithASizeGetsAReadableStart(t *testing.T) {
+const stillStarting = "rusd is still starting"
+
+func TestAStartThatWaitsShowsItsLogOnATerminal(t *testing.T) {
+	t.Parallel()
+	ports := h.Need(h.FreePorts(3))(t)
+	command := fmt.Sprintf("stty rows 24 cols 80; exec rusd --name=a --auto-membership --listen-client-urls=%[1]s%[2]d"+
+		" --advertise-client-urls=%[1]s%[2]d --listen-peer-urls=%[1]s%[3]d --initial-advertise-peer-urls=%[1]s%[3]d"+
+		" --initial-cluster=a=%[1]s%[3]d,absent=%[1]s%[4]d", "http://127.0.0.1:", ports[0], ports[1], ports[2])
+	cmd := devCommand(t, t.TempDir(), "script", "--quiet", "--flush", "--command", command, "screen")
+	cmd.Dir, cmd.Env = t.TempDir(), append(cmd.Env, "SHELL=/bin/sh")
+	keyboard := h.Need(cmd.StdinPipe())(t)
+	h.Check(t, cmd.Start())
+	for _, part := range []string{stillStarting, "starting an etcd server", "lacks absent at"} {
+		await(t, part, func() string { return read(cmd.Dir + "/screen") })
+	}
+	h.Need(keyboard.Write([]byte{3}))(t)
+	_ = cmd.Wait()
+}
+
+func TestATerminalWithASizeAndDevGetAQuietStart(t *testing.T) {
+	ports := h.Need(h.FreePorts(2))(t)
+	shipped := fmt.Sprintf("exec rusd --config %s/config/rusd.toml --listen-client-urls=http://127.0.0.1:%d"+
+		" --advertise-client-urls=http://127.0.0.1:%[2]d --listen-peer-urls=http://127.0.0.1:%d", h.Root(), ports[0], ports[1])
 	for command, isReadable := range map[string]bool{
-		"stty rows 24 cols 80; exec rusd --dev":                   true,
-		"stty rows 0 cols 0; exec rusd --dev":                     false,
+		"stty rows 24 cols 80; " + shipped:                        true,
+		"stty rows 0 cols 0; " + shipped:                          false,
+		"stty rows 0 cols 0; exec rusd --dev":                     true,
 		"stty rows 24 cols 80; exec rusd --dev --log-format=json": false,
 	} {
-		cmd := devCommand(t, t.TempDir(), "script", "--quiet", "--command", command, "/dev/null")
-		cmd.Env = append(cmd.Env, "SHELL=/bin/sh")
+		cmd := devCommand(t, t.TempDir(), "script", "--quiet", "--command", command+" --max-wals=1", "/dev/null")
+		cmd.Dir, cmd.Env = t.TempDir(), append(cmd.Env, "SHELL=/bin/sh")
 		keyboard, screen := h.Need(cmd.StdinPipe())(t), h.Need(cmd.StdoutPipe())(t)
 		h.Check(t, cmd.Start())
-		url, log := "", ""
+		log, warnings := "", 0
 		for lines := bufio.NewScanner(screen); lines.Scan(); {
 			line := strings.TrimPrefix(lines.Text(), "^C")
-			if strings.HasPrefix(line, "http://") {
-				url = line
+			if strings.HasPrefix(line, "  Try ") || strings.Contains(line, `"msg":"serving the web console"`) {
 				h.Need(keyboard.Write([]byte{3}))(t)
-			} else if log += line + "\n"; line != "" && json.Valid([]byte(line)) == isReadable {
+			}
+			if log += line + "\n"; line != "" && !strings.HasPrefix(line, "http://") && json.Valid([]byte(line)) == isReadable {
 				t.Errorf("%s: %s", command, line)
 			}
+			// A busy machine may be slow.
+			if strings.Contains(line, " warn ") && !strings.Contains(line, "slow") && !strings.Contains(line, "took too long") {
+				warnings++
+			}
 		}
-		if url == "" || !strings.Contains(log, url) || strings.Contains(log, "Console   "+url+"/ui/") != isReadable {
-			t.Errorf("%s: the URL is %q, and the log:\n%s", command, url, log)
+		for part, isExpected := range map[string]bool{
+			"Console   http://127.0.0.1:": isReadable, "--max-wals has no effect": true,
+			"starting an etcd server": !isReadable, "on single port": !isReadable,
+		} {
+			isShownLate := part == "starting an etcd server" && strings.Contains(log, stillStarting)
+			if strings.Contains(log, part) != isExpected && !isShownLate || warnings > 1 {
+				t.Errorf("%s: %d warnings, and %q should be there: %v\n%s", command, warnings, part, isExpected, log)
+			}
 		}
 	}
 }

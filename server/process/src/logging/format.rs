@@ -12,10 +12,13 @@ use tracing_subscriber::fmt::format::{FormatEvent, FormatFields, Writer};
 use tracing_subscriber::registry::LookupSpan;
 
 use super::line::{Line, caller};
+use super::quiet::QuietStart;
 use rusd_settings::{LogFormat, LogLevel};
 
 /// The field that makes an error fatal.
 const FATAL: &str = "fatal";
+/// The field that keeps a line out of the short form.
+const ROUTINE: &str = "routine";
 /// The field whose members become fields.
 const FIELDS: &str = "fields";
 /// The field that `tracing` keeps the message in.
@@ -43,11 +46,16 @@ impl Threshold {
 pub(super) struct Formatter {
     format: LogFormat,
     threshold: Threshold,
+    pub(super) quiet: Arc<QuietStart>,
 }
 
 impl Formatter {
     pub(super) fn new(format: LogFormat, threshold: Threshold) -> Self {
-        Formatter { format, threshold }
+        Formatter {
+            format,
+            threshold,
+            quiet: Arc::default(),
+        }
     }
 }
 
@@ -79,14 +87,20 @@ where
         let mut collector = Collector {
             line: Line::new(level, SystemTime::now(), place),
             text: String::new(),
+            is_routine: false,
         };
         event.record(&mut collector);
         let line = collector.line;
-        if !self.threshold.passes(line.level) {
+        let is_omitted = collector.is_routine && self.format == LogFormat::Auto;
+        if is_omitted || !self.threshold.passes(line.level) {
             return Ok(());
         }
         let mut rendered = String::with_capacity(256);
         line.render(self.format, &mut rendered);
+        let may_hold = self.format == LogFormat::Auto && line.level == LogLevel::Info;
+        if may_hold && self.quiet.holds(&rendered) {
+            return Ok(());
+        }
         writer.write_str(&rendered)
     }
 }
@@ -96,17 +110,17 @@ struct Collector {
     line: Line,
     /// Reused for what `Debug` prints.
     text: String,
+    is_routine: bool,
 }
 
 impl Visit for Collector {
     fn record_bool(&mut self, field: &Field, value: bool) {
-        if field.name() == FATAL {
-            if value {
-                self.line.level = LogLevel::Fatal;
-            }
-            return;
+        match field.name() {
+            FATAL if value => self.line.level = LogLevel::Fatal,
+            FATAL => {}
+            ROUTINE => self.is_routine = value,
+            name => self.line.json_field(name, value.to_string()),
         }
-        self.line.json_field(field.name(), value.to_string());
     }
 
     fn record_i64(&mut self, field: &Field, value: i64) {

@@ -12,21 +12,25 @@
 //! how many once there is room): a slow disk or a full pipe must never hold up the server. [`flush`] waits, for a
 //! bounded time, until everything queued is written; the process calls it before it ends, also when it panics.
 //!
-//! Two fields of an event mean something to the formatter. `fatal = true` shows an error at the level `fatal`; such
+//! Three fields of an event mean something to the formatter. `fatal = true` shows an error at the level `fatal`; such
 //! lines pass every `--log-level`. `fields = %object` puts the members of a JSON object in the place of the field,
 //! which is how the startup line shows a whole configuration. A list logged with `?` becomes a JSON list.
+//! `routine = true` marks a warning that is logged only because etcd logs it. The short form omits such a line.
+//!
+//! In the short form, a member's start is quiet: its `info` lines are held back, and shown only if the start is slow.
 
 mod format;
 mod journal;
 mod line;
 mod queue;
+mod quiet;
 mod rotate;
 mod timestamp;
 
 use std::io::{self, Write as _};
 use std::panic::Location;
 use std::path::PathBuf;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use terminal_size::terminal_size_of;
@@ -39,8 +43,9 @@ use tracing_subscriber::{Registry, reload};
 use format::{Formatter, Threshold};
 use line::Line;
 use queue::Queue;
+use quiet::QuietStart;
 pub(crate) use rotate::RotatingFile;
-use rusd_settings::{LogFormat, LogLevel, LogOutput, Logging};
+use rusd_settings::{Config, LogFormat, LogLevel, LogOutput, Logging};
 pub use timestamp::push_rfc3339_micros;
 
 /// How long [`flush`] waits. Longer would turn a stuck disk into a stuck shutdown.
@@ -71,6 +76,7 @@ struct Installed {
     filter: reload::Handle<Targets, Registry>,
     threshold: Threshold,
     format: LogFormat,
+    quiet: Arc<QuietStart>,
 }
 
 static INSTALLED: OnceLock<Installed> = OnceLock::new();
@@ -88,19 +94,32 @@ impl Drop for Guard {
 
 /// Sets up the process's log.
 pub fn init(config: &Logging) -> Result<Guard, LogError> {
-    let Logging {
-        level,
-        format,
-        outputs,
-        rotation,
-    } = config;
-    let format = settled(*format, outputs);
-    let queue = Queue::start(outputs, *rotation, format)?;
-    let threshold = Threshold::new(*level);
-    let (filter, handle) = reload::Layer::new(targets(*level));
+    install(config, settled(config.format, &config.outputs), false)
+}
+
+/// As [`init`], for a process that will [show a greeting](show_greeting).
+pub fn init_for_member(config: &Config) -> Result<Guard, LogError> {
+    let logging = &config.logging;
+    let format = match config.is_dev && logging.outputs == [LogOutput::Stderr] {
+        true => logging.format,
+        false => settled(logging.format, &logging.outputs),
+    };
+    let is_quiet = format == LogFormat::Auto && logging.level == LogLevel::Info;
+    install(logging, format, is_quiet)
+}
+
+fn install(config: &Logging, format: LogFormat, is_quiet: bool) -> Result<Guard, LogError> {
+    let threshold = Threshold::new(config.level);
+    let formatter = Formatter::new(format, threshold.clone());
+    let quiet = formatter.quiet.clone();
+    if is_quiet {
+        quiet.begin();
+    }
+    let queue = Queue::start(&config.outputs, config.rotation, format)?;
+    let (filter, handle) = reload::Layer::new(targets(config.level));
     let lines = tracing_subscriber::fmt::layer()
         .with_ansi(false)
-        .event_format(Formatter::new(format, threshold.clone()))
+        .event_format(formatter)
         .with_writer(queue.clone());
     tracing_subscriber::registry()
         .with(filter)
@@ -112,6 +131,7 @@ pub fn init(config: &Logging) -> Result<Guard, LogError> {
         filter: handle,
         threshold,
         format,
+        quiet,
     };
     INSTALLED.set(installed).map_err(|_| LogError::AlreadySet)?;
     Ok(Guard(()))
@@ -130,9 +150,20 @@ fn settled(format: LogFormat, outputs: &[LogOutput]) -> LogFormat {
     }
 }
 
-/// Shows a text between the lines of the log, if that has the short form for a terminal.
-pub fn tell_terminal(text: &str) {
+/// Ends the start with a text between the lines of the log, if the log has the short form.
+pub fn show_greeting(text: &str) {
     if let Some(installed) = INSTALLED.get().filter(|it| it.format == LogFormat::Auto) {
+        installed.quiet.end();
+        installed.queue.push(tracing::Level::INFO, text.into());
+    }
+}
+
+/// Shows the lines that the start has held back, and those that follow. It does nothing after the greeting.
+pub fn show_slow_start() {
+    if let Some(installed) = INSTALLED.get()
+        && let Some(lines) = installed.quiet.end()
+    {
+        let text = format!("rusd is still starting. Its log so far:\n{lines}");
         installed.queue.push(tracing::Level::INFO, text.into());
     }
 }

@@ -147,6 +147,35 @@ fn o17_console_and_text_forms() {
 }
 
 #[test]
+fn only_the_short_form_omits_a_routine_warning() {
+    let body = || {
+        tracing::warn!(routine = true, "usual");
+        tracing::warn!(routine = false, "real");
+    };
+    let short = logged(LogFormat::Auto, LogLevel::Info, body);
+    assert!(
+        short.ends_with(" real\n") && short.lines().count() == 1,
+        "{short}"
+    );
+    let json = logged(LogFormat::Json, LogLevel::Info, body);
+    assert!(
+        json_lines(&json).len() == 2 && !json.contains("routine"),
+        "{json}"
+    );
+}
+
+#[test]
+fn a_quiet_start_keeps_its_newest_lines_until_it_ends() {
+    let quiet = QuietStart::default();
+    assert!(!quiet.holds("before"));
+    quiet.begin();
+    assert!((0..150).all(|number| quiet.holds(&format!("{number}\n"))));
+    let held = quiet.end().unwrap();
+    assert!(held.starts_with("50\n") && held.ends_with("149\n"));
+    assert!(!quiet.holds("after") && quiet.end().is_none());
+}
+
+#[test]
 fn o17_levels_keep_lower_lines_out_and_fatal_passes_all_of_them() {
     let body = || {
         tracing::debug!("d");

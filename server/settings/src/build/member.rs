@@ -8,23 +8,35 @@ use crate::settings::{Settings, Warning};
 use crate::url::{EtcdUrl, Urls};
 use std::path::PathBuf;
 
+/// With one of these settings, another member may have the default name too.
+const NAME_PEERS: [&str; 4] = [
+    "initial-cluster",
+    "discovery-srv",
+    "discovery-endpoints",
+    "auto-membership",
+];
+
 pub(super) fn member(settings: &mut Settings) -> Result<Member, ConfigError> {
     let name: String = settings.get("name")?;
     if name.is_empty() {
         return Err(settings.bad("name", "a member needs a name"));
     }
     if name == NAME_DEFAULT {
-        settings.warnings.push(Warning::new(
-            "it isn't recommended to use default name, please set a value for --name. Note that etcd might run into \
-             issue when multiple members have the same default name",
-        ));
+        let text = "it isn't recommended to use default name, please set a value for --name. Note that etcd might run \
+                    into issue when multiple members have the same default name";
+        let is_routine = !NAME_PEERS.iter().any(|it| settings.is_given(it));
+        settings.warnings.push(Warning {
+            is_routine,
+            ..Warning::new(text)
+        });
     }
     let mut data_dir: String = settings.get("data-dir")?;
     if data_dir.is_empty() {
         data_dir = format!("{name}.etcd");
-        settings.warnings.push(Warning::new(format!(
-            "'data-dir' was empty; using default {data_dir}"
-        )));
+        settings.warnings.push(Warning {
+            is_routine: true,
+            ..Warning::new(format!("'data-dir' was empty; using default {data_dir}"))
+        });
     }
     let wal_dir: String = settings.get("wal-dir")?;
     Ok(Member {

@@ -209,7 +209,7 @@ pub(super) const TABLE: &[Flag] = sections! {
         "log-level", Choice(LogLevel::WORDS), LogLevel::Info.as_str(), Works, "Minimum level of messages to log.";
         "log-format", Word(LOG_FORMATS), LogFormat::Auto.as_str(), Works,
             "Log format: json, console (tab-separated, as in etcd) or text (key=value). auto is short lines on a \
-             terminal whose window has a size, and json everywhere else.";
+             terminal whose window has a size and on the standard error of --dev, and json everywhere else.";
         "enable-log-rotation", Bool, "false", Works, "Rotate the log file. Requires exactly one file in --log-outputs.";
         "log-rotation-config-json", Text, ROTATION, Works,
             "Log rotation settings: maxsize in MB, maxage in days, and maxbackups as a number of files (0: no limit). \
