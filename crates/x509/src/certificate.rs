@@ -120,6 +120,11 @@ impl<'a> Certificate<'a> {
         format!("{} (key {})", self.issuer, start.join(":"))
     }
 
+    /// The identifier by which the certificates that it issues name its key.
+    pub fn key_id(&self) -> Option<&'a [u8]> {
+        self.extensions.subject_key_id
+    }
+
     /// The end of its validity, in seconds since 1970.
     pub fn not_after(&self) -> i64 {
         self.not_after

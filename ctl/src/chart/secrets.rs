@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use rand::distr::{Alphanumeric, SampleString};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue,
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
 };
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -89,7 +89,7 @@ fn issue(leaf: &Leaf, name: &str, ca: &Value) -> Issued {
     if subject.common_name() != name {
         return Err(format!("its subject is {}, not CN={name}", subject.subject_text()).into());
     }
-    let (issuer, signer) = (
+    let (mut issuer, signer) = (
         parameters(name, Vec::new())?,
         KeyPair::from_pem(&String::from_utf8(field("tls.key")?)?)?,
     );
@@ -103,10 +103,11 @@ fn issue(leaf: &Leaf, name: &str, ca: &Value) -> Issued {
         ExtendedKeyUsagePurpose::ServerAuth,
         ExtendedKeyUsagePurpose::ClientAuth,
     ];
-    // Strict verifiers want the CA's key identifier. All reject a wrong one, and a CA of 1.0.0 has another.
-    let identifier = issuer.key_identifier(&signer);
-    params.use_authority_key_identifier_extension =
-        der.windows(identifier.len()).any(|it| it == identifier);
+    // Strict verifiers, such as Python's, need the CA's key identifier. A CA of the chart 1.0.0 derives it differently.
+    if let Some(id) = subject.key_id() {
+        issuer.key_identifier_method = KeyIdMethod::PreSpecified(id.to_vec());
+        params.use_authority_key_identifier_extension = true;
+    }
     let key = KeyPair::generate()?;
     let certificate = params.signed_by(&key, &Issuer::new(issuer, signer))?.pem();
     Ok(json!({
