@@ -65,14 +65,35 @@ func (s *hosts) rotateCA() {
 	s.run(1, "cp root.crt old-root.crt; cp root.key old-root.key")
 	s.follow("Create the new CA", 1)
 	s.follow("Trust both CAs", 1, 2, 3)
-	_, err := s.try(1, strings.Join(s.steps["Remove the old CA"], "\n"))
-	contains(s.t, err, "member.crt: verification failed")
+	staysTrusted := func(reason string) {
+		s.t.Helper()
+		_, err := s.try(1, strings.Join(s.steps["Remove the old CA"], "\n"))
+		contains(s.t, err, reason)
+		s.run(1, "cmp ca.crt /etc/rusd/ca.crt")
+	}
+	// This client of another member has read its files before they are replaced.
+	s.run(1, "etcdctl --endpoints 10.0.0.2:2379 watch /app/a --rev 1 >watched 2>&1 & echo $! >watcher")
+	await(s.t, "first", func() string { return read(filepath.Join(s.home, "watched")) })
+	s.follow("Replace the clients' certificates", 1)
+	keyID := s.run(1, "openssl x509 -in old-ca.crt -noout -ext subjectKeyIdentifier | tail -n 1 | tr -d ' '")
+	old := "CN=ca (key " + keyID[:11] + ")"
+	expiry := s.run(1, "openssl x509 -in old-root.crt -noout -enddate -dateopt iso_8601 | cut -d = -f 2 | tr ' ' T")
+	counted := "1 connection with a certificate issued by " + old + ": 1 on m2."
+	contains(s.t, s.follow("Count the connections by issuer", 1), counted, strings.TrimSpace(expiry)+"  "+old)
+	staysTrusted(counted)
+	s.run(1, "kill $(<watcher)")
+	h.Check(s.t, h.Until(patience, func() error {
+		if output := s.follow("Count the connections by issuer", 1); strings.Contains(output, old) {
+			return fmt.Errorf("the stopped client is counted:\n%s", output)
+		}
+		return nil
+	}))
+	staysTrusted("member.crt: verification failed")
 	s.follow("Issue a member certificate", 1, 2, 3)
 	s.follow("Replace a member's certificate", 1, 2, 3)
-	s.follow("Replace the clients' certificates", 1)
 	s.follow("Remove the old CA", 1, 2, 3)
 	s.run(1, "cp new-ca.crt ca.crt")
-	_, err = s.try(1, "curl -fsS --cacert ca.crt --cert old-root.crt --key old-root.key https://$HOST:2379/version")
+	_, err := s.try(1, "curl -fsS --cacert ca.crt --cert old-root.crt --key old-root.key https://$HOST:2379/version")
 	contains(s.t, err, "curl: (")
 	s.expect("first", 1, 2, 3)
 }
