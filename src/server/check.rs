@@ -1,12 +1,13 @@
 //! `rusd check-config`: reads the files that a configuration names, and starts nothing.
 
 use super::ServeError;
+use crate::node::backup::obstacles;
 use crate::node::{InitialRoot, NodeError, doubts_callers, signing_keys};
 use rusd_disk::adoption::{check_new_place, tool_traces};
 use rusd_net::tls::Endpoints;
 use rusd_settings::{Allowed, AuthToken, Collector, Config, Traces};
 
-/// Parses the certificates, the keys and root's first password.
+/// Parses the certificates, the keys, also that of the backup, and root's first password.
 /// It creates no file, opens no port, and reads no data.
 ///
 /// It fails for a file that would fail a start, and returns a warning for any other invalid file or risky setting.
@@ -25,6 +26,8 @@ pub fn check_files(config: &Config) -> Result<Vec<String>, ServeError> {
     let root = InitialRoot::load(config).map_err(NodeError::Credentials)?;
     warnings.extend(root.and_then(|it| it.warning()));
     warnings.extend(tool_traces(data_dir));
+    let obstacles = obstacles::find(config).into_iter().filter_map(|it| it.1);
+    warnings.extend(obstacles.map(|it| format!("a restore from the backup would fail: {it}")));
     warnings.extend(cautions(config).map(str::to_owned));
     Ok(warnings)
 }

@@ -43,10 +43,10 @@ pub(crate) fn sole_member(config: &Config) -> Option<Member> {
     }
 }
 
-/// Logs each one, and shows it in a metric. The member still starts: it may have run like this for long.
-pub(crate) fn report(config: &Config) {
+/// Each kind of obstacle, with its description if this configuration has it. Empty without a backup.
+pub(crate) fn find(config: &Config) -> Vec<(&'static str, Option<String>)> {
     let Some(backup) = config.backup.as_ref() else {
-        return;
+        return Vec::new();
     };
     let identity = backup.identity.as_ref().and_then(|_| {
         let mismatch = "--backup-identity does not match --backup-recipient: give the private key of a recipient";
@@ -66,11 +66,16 @@ pub(crate) fn report(config: &Config) {
         let archive = it.display();
         format!("the archive {archive} is inside --data-dir, and would be lost with it: use another disk")
     });
-    for (reason, obstacle) in [
+    vec![
         ("identity", identity),
         ("members", members),
         ("location", location),
-    ] {
+    ]
+}
+
+/// Logs each one, and shows it in a metric. The member still starts: it may have run like this for long.
+pub(crate) fn report(config: &Config) {
+    for (reason, obstacle) in find(config) {
         OBSTACLES
             .with_label_values(&[reason])
             .set(obstacle.is_some().into());

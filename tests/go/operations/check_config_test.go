@@ -31,6 +31,7 @@ func TestCheckConfigReadsFilesAndCreatesNone(t *testing.T) {
 		{flags: https + pair + own.KeyFile, output: valid},
 		{flags: pair + other.KeyFile, output: "No listener uses that file"},
 		{variable: "ETCD_FORCE_NEW_CLUSTER=true", output: "warning: --force-new-cluster can evict all other members"},
+		{flags: "--backup-url=file:///a --backup-identity=missing", output: "would fail: cannot read --backup-identity missing"},
 		{flags: "--cors=*", output: `warning: --cors is "*"`},
 		{flags: "--enable-distributed-tracing --distributed-tracing-address=localhost", output: "so it means port 443"},
 		{flags: https + pair + own.KeyFile + oneCA, output: "warning: clients and peers share a CA"},
