@@ -18,6 +18,7 @@ func (s *hosts) configureForProduction() {
 	h.Check(s.t, syscall.Mount("none", mount, "tmpfs", 0, ""))
 	s.t.Cleanup(func() { h.Check(s.t, syscall.Unmount(mount, syscall.MNT_DETACH)) })
 	s.follow("Create root's password", 1)
+	s.follow("Create the backup key", 1)
 	s.follow("Configure a production member", 1, 2, 3)
 }
 
@@ -50,7 +51,19 @@ func (s *hosts) awaitNoWarning() {
 	}))
 }
 
+func (s *hosts) storeKey() {
+	s.set("COPY", filepath.Join(s.t.TempDir(), "backup.key"))
+	contains(s.t, s.follow("Store the key elsewhere, and restore with it", 1), "A restore matches", "REVISION")
+	_, err := s.try(1, "rusdutl backup get file:///mnt/backup/rusd /app/a")
+	contains(s.t, err, "is encrypted: give its private key")
+}
+
 func (s *hosts) checkProduction() {
+	if output := s.run(1, "rusd check-config --config /etc/rusd/rusd.toml 2>&1"); output != "the configuration is valid\n" {
+		s.t.Errorf("check-config prints:\n%s", output)
+	}
+	s.storeKey()
+	contains(s.t, s.run(1, `rusdctl doctor --endpoints $HOST:2379 | grep '^ok .* backup-proof '`), "A restore matched")
 	s.awaitNoWarning()
 	s.requireCertificates()
 	_, err := s.try(1, "ETCDCTL_CERT=m1.crt ETCDCTL_KEY=m1.key etcdctl --endpoints $HOST:2379 get /app/a")

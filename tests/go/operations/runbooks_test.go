@@ -249,7 +249,9 @@ func (s *hosts) restoreAll(heading string, n int) {
 }
 
 func (s *hosts) restorePointInTime() {
+	s.follow("Create the backup key", 1)
 	s.follow("Turn on the continuous backup", 1, 2, 3)
+	s.storeKey()
 	s.follow("Verify the archive", 1)
 	// A member starts while its host lacks the mount.
 	s.run(3, "unshare --mount sh -c 'mount -t tmpfs -o ro none /mnt/backup && systemctl restart rusd'; systemctl restart rusd")
@@ -258,6 +260,9 @@ func (s *hosts) restorePointInTime() {
 	s.putAndArchive("/app/b", "after-the-point")
 
 	s.set("PREFIX", "/app/")
+	preview := h.Chapters("rollback.md")["A Kubernetes control plane"]["Preview"][0]
+	const variables = "export ETCDCTL_ENDPOINTS=$HOST:2379 URL=file:///mnt/backup/rusd KEY=/etc/rusd/backup.key\n"
+	contains(s.t, s.run(1, variables+preview), "1 to create")
 	s.follow("Undelete keys", 2)
 	s.expect("first after-the-point", 1, 2, 3)
 	s.restoreAll("Restore a point in time", 2)
@@ -270,7 +275,7 @@ func (s *hosts) putAndArchive(key, value string) string {
 	s.etcdctl(1, "put "+key+" "+value)
 	var history string
 	await(s.t, value, func() string {
-		history, _ = s.try(1, "rusdutl backup history file:///mnt/backup/rusd "+key)
+		history, _ = s.try(1, "rusdutl backup history file:///mnt/backup/rusd --backup-identity /etc/rusd/backup.key "+key)
 		return history
 	})
 	return timestamp.FindString(history)
