@@ -15,7 +15,7 @@ pub fn of(error: &str) -> Option<&'static str> {
     if endpoints.is_some_and(|it| it.split("; ").all(is_absent)) {
         return Some(
             "no server listens there. Start the member, or give its client URL in --endpoints or \
-             ETCDCTL_ENDPOINTS. `rusd --dev` starts a temporary server at 127.0.0.1:2379.",
+             ETCDCTL_ENDPOINTS. `rusd --dev` starts a temporary server, and prints its URL.",
         );
     }
     // A peer port that demands a certificate shows nothing but its number.
