@@ -71,6 +71,23 @@ fn the_shipped_files_cause_only_routine_warnings() {
 }
 
 #[test]
+fn a_metrics_port_without_tls_is_routine_unless_it_names_keys_or_serves_clients() {
+    let with_tls = "--cert-file=c --key-file=k --advertise-client-urls=https://127.0.0.1:1 \
+                    --listen-client-urls=https://127.0.0.1:1 --listen-metrics-urls=http://127.0.0.1:2";
+    for (flag, expected) in [
+        ("", &[true][..]),
+        ("--usage-metrics=5", &[false]),
+        ("--listen-client-urls=http://127.0.0.1:3", &[false, true]),
+    ] {
+        let words = Vec::from_iter(with_tls.split(' ').chain(flag.split_whitespace()));
+        let mut warnings = serve(&words).1;
+        warnings.retain(|it| it.message.contains("plain text"));
+        let found = Vec::from_iter(warnings.iter().map(|it| it.is_routine));
+        assert_eq!(found, expected, "{flag}");
+    }
+}
+
+#[test]
 fn a_size_of_log_files_is_refused_with_the_value_and_the_bounds() {
     let load = |bytes: u64| {
         let word = format!("--raft-log-segment-bytes={bytes}");

@@ -41,7 +41,7 @@ impl Place {
 pub struct Warning {
     /// What is odd, and what to do about it.
     pub message: String,
-    /// Whether it is logged only because etcd logs it. A terminal and `rusd check-config` omit it.
+    /// Whether it describes an ordinary configuration, which needs no change. A terminal and `rusd check-config` omit it.
     pub is_routine: bool,
 }
 

@@ -15,7 +15,7 @@
 //! Three fields of an event mean something to the formatter. `fatal = true` shows an error at the level `fatal`; such
 //! lines pass every `--log-level`. `fields = %object` puts the members of a JSON object in the place of the field,
 //! which is how the startup line shows a whole configuration. A list logged with `?` becomes a JSON list.
-//! `routine = true` marks a warning that is logged only because etcd logs it. The short form omits such a line.
+//! `routine = true` marks a warning about an ordinary configuration. The short form omits such a line.
 //!
 //! In the short form, a member's start is quiet: its `info` lines are held back, and shown only if the start is slow.
 

@@ -37,6 +37,8 @@ struct Port<'a> {
     /// What most of its flags begin with.
     prefix: &'static str,
     urls: Vec<&'a EtcdUrl>,
+    /// Those of `urls` that serve only probes, and metrics without the names of keys or users.
+    public_urls: Vec<&'a EtcdUrl>,
     /// A URL that other hosts can reach, if no URL of the port has TLS. Metrics URLs do not count.
     open_url: Option<&'a EtcdUrl>,
     common_names: Vec<String>,
@@ -52,10 +54,18 @@ pub(super) fn tls(
         &listen.client_http_urls,
         &listen.metrics_urls,
     ];
+    let has_no_names = settings.get::<u32>("usage-metrics")? == 0;
+    let is_public = |url: &&EtcdUrl| {
+        has_no_names
+            && !client_urls[..2]
+                .iter()
+                .any(|all| all.iter().any(|it| it == *url))
+    };
     let client = Port {
         name: "client",
         prefix: "",
         urls: client_urls.into_iter().flatten().collect(),
+        public_urls: listen.metrics_urls.iter().filter(is_public).collect(),
         open_url: open_url(listen.client_urls.iter().chain(&listen.client_http_urls)),
         common_names: settings.client_common_names.clone(),
     };
@@ -63,6 +73,7 @@ pub(super) fn tls(
         name: "peer",
         prefix: "peer-",
         urls: listen.peer_urls.iter().collect(),
+        public_urls: Vec::new(),
         open_url: open_url(listen.peer_urls.iter()),
         common_names: settings.get("peer-cert-allowed-cn")?,
     };
@@ -109,9 +120,7 @@ impl Port<'_> {
         }
         self.refuse_public_authorities(settings, &security, is_automatic)?;
         let warnings = self.warnings(&security, is_automatic);
-        settings
-            .warnings
-            .extend(warnings.into_iter().map(Warning::new));
+        settings.warnings.extend(warnings);
         if security.key_pair.is_some() {
             return Ok(security);
         }
@@ -249,7 +258,7 @@ impl Port<'_> {
     }
 
     /// What etcd starts with, though it protects less than it seems to.
-    fn warnings(&self, given: &Security, is_automatic: bool) -> Vec<String> {
+    fn warnings(&self, given: &Security, is_automatic: bool) -> Vec<Warning> {
         let Self { name, prefix, .. } = self;
         let mut warnings = Vec::new();
         let restricts = given.crl_file.is_some() || given.allowed != AllowedNames::Any;
@@ -269,10 +278,14 @@ impl Port<'_> {
                 "allowed names and revocation lists do not reject any {name} without --{prefix}trusted-ca-file"
             ));
         }
+        let mut warnings = Vec::from_iter(warnings.into_iter().map(Warning::new));
         if is_automatic || given.key_pair.is_some() || given.is_mutual() {
             let plain = self.urls.iter().filter(|url| !url.scheme().is_tls());
-            warnings.extend(plain.map(|url| {
-                format!("{url} is served in plain text, so anyone who can reach it can connect")
+            warnings.extend(plain.map(|url| Warning {
+                message: format!(
+                    "{url} is served in plain text, so anyone who can reach it can connect"
+                ),
+                is_routine: self.public_urls.contains(url),
             }));
         }
         warnings
