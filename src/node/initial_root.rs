@@ -126,7 +126,10 @@ impl InitialRoot {
             is_current = outcome.is_ok();
             match outcome {
                 Ok(()) if step == Step::Enable => {
-                    info!("enabled authentication for the user root, as {FLAG} asks");
+                    info!(
+                        routine = false,
+                        "enabled authentication for the user root, as {FLAG} asks"
+                    );
                 }
                 Ok(()) => {}
                 // Usually another member was first, or the leader has changed.

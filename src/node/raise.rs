@@ -33,7 +33,10 @@ impl Raising {
         let (state, keys) = (**self.view.load(), context.views.load());
         let revision = keys.revision().0;
         match state {
-            RaiseState::Raised => info!(revision, "raised the revision after a recovery"),
+            RaiseState::Raised => info!(
+                routine = false,
+                revision, "raised the revision after a recovery"
+            ),
             RaiseState::Skipped => warn!(
                 revision,
                 remedy = "restart the clients that cache keys",

@@ -64,6 +64,7 @@ pub(super) fn run(
     let removed: Vec<String> = former.iter().map(|peer| peer.id.to_string()).collect();
     // etcd's words.
     info!(
+        routine = false,
         "cluster-id" = %identity.cluster,
         "local-member-id" = %own,
         "commit-index" = log.last_index(),

@@ -65,7 +65,7 @@ pub(super) fn perform(layout: &Layout, step: Step) -> Result<(), DataDirError> {
             for name in [LOCK_FILE, "FORMAT.tmp", FORMAT_FILE] {
                 remove(&root.join(name))?;
             }
-            info!(path = %root.display(), "migrated the data directory to format 2");
+            info!(routine = false, path = %root.display(), "migrated the data directory to format 2");
             sync(root)
         }
     }

@@ -66,6 +66,7 @@ pub(crate) fn alone(config: &Config) -> Result<Option<u64>> {
     with_archive(config, |store, archive| {
         if archive.is_empty()? {
             info!(
+                routine = false,
                 url = url(config),
                 "the archive holds no backup; starting without data"
             );

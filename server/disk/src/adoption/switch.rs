@@ -65,6 +65,7 @@ pub(super) fn finish(layout: &Layout) -> Result<(), DataDirError> {
         shell::pattern(std::path::absolute(&kept).unwrap_or(kept))
     });
     info!(
+        routine = false,
         path = %layout.root.display(),
         delete_with = format!("rm -r {snap} {wal}"),
         "adopted etcd's data directory; etcd's files are kept aside, are not used again, and can be deleted"

@@ -17,7 +17,7 @@ use rusd_settings::{LogFormat, LogLevel};
 
 /// The field that makes an error fatal.
 const FATAL: &str = "fatal";
-/// The field that keeps a line out of the short form.
+/// The field that keeps a line out of the short form, or keeps it in a quiet start.
 const ROUTINE: &str = "routine";
 /// The field whose members become fields.
 const FIELDS: &str = "fields";
@@ -87,17 +87,19 @@ where
         let mut collector = Collector {
             line: Line::new(level, SystemTime::now(), place),
             text: String::new(),
-            is_routine: false,
+            is_routine: None,
         };
         event.record(&mut collector);
         let line = collector.line;
-        let is_omitted = collector.is_routine && self.format == LogFormat::Auto;
+        let is_omitted = collector.is_routine == Some(true) && self.format == LogFormat::Auto;
         if is_omitted || !self.threshold.passes(line.level) {
             return Ok(());
         }
         let mut rendered = String::with_capacity(256);
         line.render(self.format, &mut rendered);
-        let may_hold = self.format == LogFormat::Auto && line.level == LogLevel::Info;
+        let may_hold = self.format == LogFormat::Auto
+            && line.level == LogLevel::Info
+            && collector.is_routine.is_none();
         if may_hold && self.quiet.holds(&rendered) {
             return Ok(());
         }
@@ -110,7 +112,7 @@ struct Collector {
     line: Line,
     /// Reused for what `Debug` prints.
     text: String,
-    is_routine: bool,
+    is_routine: Option<bool>,
 }
 
 impl Visit for Collector {
@@ -118,7 +120,7 @@ impl Visit for Collector {
         match field.name() {
             FATAL if value => self.line.level = LogLevel::Fatal,
             FATAL => {}
-            ROUTINE => self.is_routine = value,
+            ROUTINE => self.is_routine = Some(value),
             name => self.line.json_field(name, value.to_string()),
         }
     }

@@ -16,6 +16,7 @@
 //! lines pass every `--log-level`. `fields = %object` puts the members of a JSON object in the place of the field,
 //! which is how the startup line shows a whole configuration. A list logged with `?` becomes a JSON list.
 //! `routine = true` marks a warning about an ordinary configuration. The short form omits such a line.
+//! `routine = false` marks a line that a quiet start must show, such as that of an adoption.
 //!
 //! In the short form, a member's start is quiet: its `info` lines are held back, and shown only if the start is slow.
 

@@ -55,11 +55,21 @@ impl Write for Sink {
 
 /// What is written while `body` runs under a log of this form and level.
 fn logged(format: LogFormat, level: LogLevel, body: impl FnOnce()) -> String {
+    let formatter = Formatter::new(format, Threshold::new(level));
+    logged_by(formatter, format, level, body)
+}
+
+fn logged_by(
+    formatter: Formatter,
+    format: LogFormat,
+    level: LogLevel,
+    body: impl FnOnce(),
+) -> String {
     let sink = Sink::default();
     let queue = Queue::to_test_sink(Box::new(sink.clone()), format, 1024);
     let lines = tracing_subscriber::fmt::layer()
         .with_ansi(false)
-        .event_format(Formatter::new(format, Threshold::new(level)))
+        .event_format(formatter)
         .with_writer(queue.clone());
     let subscriber = tracing_subscriber::registry()
         .with(targets(level))
@@ -161,6 +171,20 @@ fn only_the_short_form_omits_a_routine_warning() {
     assert!(
         json_lines(&json).len() == 2 && !json.contains("routine"),
         "{json}"
+    );
+}
+
+#[test]
+fn a_quiet_start_shows_a_line_that_is_not_routine() {
+    let formatter = Formatter::new(LogFormat::Auto, Threshold::new(LogLevel::Info));
+    formatter.quiet.begin();
+    let shown = logged_by(formatter, LogFormat::Auto, LogLevel::Info, || {
+        tracing::info!("usual");
+        tracing::info!(routine = false, "adopted");
+    });
+    assert!(
+        shown.ends_with(" adopted\n") && shown.lines().count() == 1,
+        "{shown}"
     );
 }
 
