@@ -53,8 +53,13 @@ func (s *hosts) awaitNoWarning() {
 
 func (s *hosts) storeKey() {
 	s.set("COPY", filepath.Join(s.t.TempDir(), "backup.key"))
-	contains(s.t, s.follow("Store the key elsewhere, and restore with it", 1), "A restore matches", "REVISION")
-	_, err := s.try(1, "rusdutl backup get file:///mnt/backup/rusd /app/a")
+	const step = "Store the key elsewhere, and restore with it"
+	s.run(1, `age-keygen -o "$COPY" && cp "$COPY" other.key`)
+	_, err := s.try(1, strings.Join(s.steps[step], "\n"))
+	contains(s.t, err, "is encrypted to other keys")
+	s.run(1, `cmp other.key "$COPY" && rm other.key "$COPY"`)
+	contains(s.t, s.follow(step, 1), "A restore matches", "REVISION")
+	_, err = s.try(1, "rusdutl backup get file:///mnt/backup/rusd /app/a")
 	contains(s.t, err, "is encrypted: give its private key")
 }
 
