@@ -158,7 +158,13 @@ impl Settings {
             ));
         }
         let cacert = sources.text("cacert")?;
-        let identity = match (sources.text("cert")?, sources.text("key")?) {
+        // A container without a shell cannot unset a variable. The CA file keeps TLS on.
+        let is_empty = |name| args.get_one::<String>(name).is_some_and(String::is_empty);
+        let files = match cacert.is_some() && is_empty("cert") && is_empty("key") {
+            true => (None, None),
+            false => (sources.text("cert")?, sources.text("key")?),
+        };
+        let identity = match files {
             (Some(cert), Some(key)) => Some((cert, key)),
             (None, None) => None,
             _ => return Err("--cert and --key must be given together".into()),
@@ -249,6 +255,21 @@ mod tests {
         assert_eq!(got.dial_timeout, Duration::from_secs(90));
         assert_eq!(got.command_timeout, Duration::from_secs(5));
         assert_eq!(got.user, Some(("root".into(), "a:b".into())));
+    }
+
+    #[test]
+    fn empty_flags_hide_a_certificate_only_if_tls_stays_on() {
+        let line = "rusdctl --endpoints=a:1 --cert= --key= doctor";
+        let variables = [
+            ("ETCDCTL_CERT", "crt"),
+            ("ETCDCTL_KEY", "key"),
+            ("ETCDCTL_CACERT", "ca"),
+        ];
+        let got = settings(line, &variables).unwrap();
+        assert_eq!(urls(&got), ["https://a:1"]);
+        assert_eq!(got.identity, None);
+        let refusal = settings(line, &variables[..2]).err().unwrap();
+        assert!(refusal.contains("--cert is empty"), "{refusal}");
     }
 
     #[test]
