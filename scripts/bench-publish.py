@@ -16,7 +16,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 # Each page, and the text between which its results are.
 PAGES = [
-    ("docs/performance.md", "\n## Three zones\n", "\n## Other benchmarks\n"),
+    ("docs/reference/performance.md", "\n## Three zones\n", "\n## Other benchmarks\n"),
 ]
 TABLE = re.compile(r"^\|.*\n\|[-:|]+\n(?:\|.*\n)+", re.MULTILINE)
 

@@ -2,7 +2,7 @@
 # Drives the web console in headless Chromium. Needs Node.js 26, and Chromium on PATH or in CHROMIUM_BIN.
 #
 #   scripts/console.sh test [NAME...]                     all tests, or tests/console/NAME.test.js
-#   scripts/console.sh screenshots [--all] [--seconds N]  the images of docs/console.md, after N seconds of load
+#   scripts/console.sh screenshots [--all] [--seconds N]  the images of docs/guides/console.md, after N seconds of load
 #   scripts/console.sh bench [--keys N] [--seconds N]     time to the first view, CPU cost and size
 #
 # RUSD_BIN names the server (default: target/debug/rusd), and rusdctl is beside it. The tests also need etcd, from

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests rusd ($RUSD_BIN, or the release build) with Kubernetes. More arguments are flags of a Go test.
 #
-# As the store of a control plane, beside etcd: see docs/kubernetes.md.
+# As the store of a control plane, beside etcd: see docs/guides/kubernetes.md.
 #   build     Kubernetes, kwok, Kind and the tests, into target/k8s; the other commands do that too
 #   check     control planes on one member and on three, also behind the proxy; moves from etcd and back; the ready files
 #   storage   Kubernetes' own tests of its storage

@@ -4,7 +4,7 @@
 #   scripts/mixed.sh matrix [ROUNDS]         each kind of member in each role under each fault; 72 rounds are one pass
 #   scripts/mixed.sh linearizable [RUNS]     thirty faults, one after the other, on two new clusters in each run
 #   scripts/mixed.sh in-place [PATTERN]      adopts, reverts and adopts again, with each etcd version; PATTERN selects cells
-#   scripts/mixed.sh guide                   the commands of docs/migrate.md
+#   scripts/mixed.sh guide                   the commands of docs/guides/migrate.md
 #   scripts/mixed.sh round-trips [KEYS]      takes a snapshot of a million keys from each version of etcd to rusd and back
 #   scripts/mixed.sh bench [FLAGS]           adoption and revert against restarts: -keys 1000000 -rounds 1 -rate 1000
 #   scripts/mixed.sh bench-replace           what clients notice of replacing the members at 1,000 puts a second

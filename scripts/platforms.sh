@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks the platforms other than Linux with glibc on x86-64, from Debian: see docs/installing.md.
+# Checks the platforms other than Linux with glibc on x86-64, from Debian: see docs/guides/installing.md.
 #
 #   scripts/platforms.sh macos    type-checks the libraries and programs for Apple silicon, and compiles their C code
 #   scripts/platforms.sh musl     installs HEAD with musl, and checks that each engine keeps a write across a kill
@@ -32,7 +32,7 @@ WRAPPER
         cargo check --workspace --lib --bins --locked --target aarch64-apple-darwin
 }
 
-# Runs `cargo install --git` on this clone's HEAD, as docs/installing.md describes it, but unoptimized. A user has neither
+# Runs `cargo install --git` on this clone's HEAD, as docs/guides/installing.md describes it, but unoptimized. A user has neither
 # this clone's .cargo/config.toml nor its protoc, so it runs in another directory.
 install_for_musl() ( # directory, flags of cargo
     clone=$PWD commit=$(git rev-parse HEAD) triple=x86_64-unknown-linux-musl

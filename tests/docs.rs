@@ -24,9 +24,11 @@ fn pages() -> Vec<PathBuf> {
             .filter(|path| path.extension().is_some_and(|extension| extension == "md"))
             .collect()
     };
-    ["", "docs", "docs/dev", "docs/flags", "docs/reference"]
-        .map(|dir| markdown(&root().join(dir)))
-        .concat()
+    let docs = fs::read_dir(root().join("docs")).unwrap();
+    let folders = docs.map(|entry| entry.unwrap().path());
+    let folders = folders.filter(|path| path.is_dir());
+    let folders = folders.chain([root().to_owned(), root().join("docs")]);
+    folders.flat_map(|dir| markdown(&dir)).collect()
 }
 
 /// The targets of `[text](target)` and of `![text](target)`.

@@ -1,4 +1,4 @@
-// Takes the screenshots of docs/console.md from a live cluster.
+// Takes the screenshots of docs/guides/console.md from a live cluster.
 // With --all, also saves every screen in light, dark and narrow to target/screenshots.
 
 import { mkdirSync, writeFileSync } from "node:fs";

@@ -236,7 +236,7 @@ func (s *store) save() string {
 	return file
 }
 
-// restore founds the store anew from a snapshot, as docs/kubernetes.md says.
+// restore founds the store anew from a snapshot, as docs/guides/kubernetes.md says.
 func (s *store) restore(file string, as product) {
 	s.kill()
 	var founders []string

@@ -41,7 +41,7 @@ var (
 // built is a program that scripts/k8s.sh has built.
 func built(name string) string { return filepath.Join(harness.Root(), "target", "k8s", name) }
 
-// shipped is one of the ready files that docs/kubernetes.md offers.
+// shipped is one of the ready files that docs/guides/kubernetes.md offers.
 func shipped(name string) string {
 	return filepath.Join(harness.Root(), "packaging", "kubernetes", name)
 }

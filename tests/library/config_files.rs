@@ -107,7 +107,7 @@ fn a_size_of_log_files_is_refused_with_the_value_and_the_bounds() {
 
 #[test]
 fn the_table_of_settings_is_up_to_date() {
-    same("docs/flags.md", &render::markdown());
+    same("docs/reference/flags.md", &render::markdown());
 }
 
 #[test]

@@ -62,11 +62,11 @@ impl Rival {
         match self.relation {
             Relation::Successor | Relation::Predecessor => {
                 "Choose one cluster, and stop the members of the other. Keep their data. See \"When an old member \
-                 returns\" in docs/cluster.md."
+                 returns\" in docs/guides/cluster.md."
             }
             Relation::Claimant | Relation::Emptied => {
                 "Stop the member that serves alone, and keep its data. Put its old data back, or replace the member. \
-                 See \"When an old member returns\" in docs/cluster.md."
+                 See \"When an old member returns\" in docs/guides/cluster.md."
             }
         }
     }

@@ -4,7 +4,7 @@ use crate::observed::Member;
 use std::path::{Path, PathBuf};
 
 const REMOVE: &str = "Remove that program from this member, or run etcd on it. See \"Tools that read etcd's \
-                      files\" in docs/migrate.md.";
+                      files\" in docs/guides/migrate.md.";
 const RKE2_DIR: &str = "rke2/server/db/etcd";
 
 /// The evidence of a program that keeps rusd from creating or adopting a directory.
@@ -44,7 +44,7 @@ const TOOLS: [Tool; 3] = [
     Tool {
         harm: "RKE2, which reads etcd's file when no store answers, and so cannot start after a reboot",
         remedy: "Run rusd in another directory as an external store, and name it in RKE2's datastore-endpoint. See \
-                 \"k3s and RKE2\" in docs/kubernetes.md.",
+                 \"k3s and RKE2\" in docs/guides/kubernetes.md.",
         refused_by: RefusedBy::Path,
         data_dir: RKE2_DIR,
         traces: &[],

@@ -1,4 +1,4 @@
-//! Parses and checks an access file. docs/access.md describes the format.
+//! Parses and checks an access file. docs/guides/access.md describes the format.
 
 use super::state::{ACCESS_NAMES, Access, Keys, NO_END, Policy, State, Subject};
 use crate::scan::first_key;

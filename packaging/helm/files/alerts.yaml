@@ -11,7 +11,7 @@ groups:
         annotations:
           summary: A member has no leader.
           description: '{{ $labels.instance }} serves no writes. `rusdctl doctor` shows whether the quorum is lost.'
-          runbook_url: docs/cluster.md#no-quorum
+          runbook_url: docs/guides/cluster.md#no-quorum
       - alert: rusdMemberDown
         # A pod that is not scheduled is no target, so `up` cannot show it.
         expr: >-
@@ -61,7 +61,7 @@ groups:
         annotations:
           summary: A member does not follow the log, and does not count for the quorum.
           description: 'Check the disk of {{ $labels.instance }}. Its /readyz has the cause.'
-          runbook_url: docs/health.md#sick-members
+          runbook_url: docs/concepts/health.md#sick-members
       - alert: rusdMemberSick
         # A cause may come and go with the load.
         expr: avg_over_time(rusd_member_sick[5m]) > 0.5
@@ -71,7 +71,7 @@ groups:
         annotations:
           summary: A member is sick. Clients may not notice it until another member fails.
           description: '{{ $labels.instance }} is sick ({{ $labels.cause }}). `rusdctl doctor` has the remedy.'
-          runbook_url: docs/health.md#sick-members
+          runbook_url: docs/concepts/health.md#sick-members
       - alert: rusdStandbyBehind
         # Only the leader exports the lag.
         expr: max by (job, member_id) (rusd_standby_lag_seconds) > 30
@@ -91,7 +91,7 @@ groups:
         annotations:
           summary: The leader changes often.
           description: 'Check the network, the disks and the CPU limits of "{{ $labels.job }}".'
-          runbook_url: docs/health.md#why-the-leader-moved
+          runbook_url: docs/concepts/health.md#why-the-leader-moved
       - alert: rusdBackupStale
         # A member that does not upload learns of new points with a delay, so the youngest value counts.
         # A member that knows no point reports its uptime, and is left out. If no member knows one, as with an unreadable
@@ -133,7 +133,7 @@ groups:
         annotations:
           summary: The archive of the continuous backup has two lines of history.
           description: 'A restore of "{{ $labels.job }}" needs --timeline. `rusdctl doctor` has the remedy.'
-          runbook_url: docs/backup.md#forks
+          runbook_url: docs/guides/backup.md#forks
       - alert: rusdBackupUnproven
         expr: >-
           min by (job) (rusd_backup_unproven_seconds > 0)
@@ -145,7 +145,7 @@ groups:
         annotations:
           summary: The proof that the backup restores has failed, or is overdue.
           description: '`rusdctl doctor` shows when the last proof of "{{ $labels.job }}" succeeded.'
-          runbook_url: docs/backup.md#proofs
+          runbook_url: docs/guides/backup.md#proofs
       - alert: rusdBackupOnlyChecksums
         expr: max by (job) (rusd_backup_checksums_timestamp_seconds) > max by (job) (rusd_backup_proof_timestamp_seconds)
         labels:
@@ -153,7 +153,7 @@ groups:
         annotations:
           summary: Only the checksums of the backup could be verified. No restore was tried.
           description: 'No member of "{{ $labels.job }}" had the private key, the disk space and the memory for a restore.'
-          runbook_url: docs/backup.md#proofs
+          runbook_url: docs/guides/backup.md#proofs
       - alert: rusdBackupAtRisk
         expr: rusd_backup_restore_obstacle > 0 or rusd_backup_clock_in_doubt > 0
         for: 10m
@@ -173,7 +173,7 @@ groups:
         annotations:
           summary: A member cannot load a TLS file. It uses the previous version, and would not start again.
           description: '{{ $labels.instance }} cannot load its {{ or $labels.exported_endpoint $labels.endpoint }} {{ $labels.file }} file. Its log has the error.'
-          runbook_url: docs/tls.md#rotating-and-revoking-certificates
+          runbook_url: docs/guides/tls.md#rotating-and-revoking-certificates
       - alert: rusdCertificateExpiring
         # cert-manager renews a certificate of 90 days when 30 are left.
         expr: (rusd_tls_expiry_timestamp_seconds > 0) - time() < 21 * 86400
@@ -203,7 +203,7 @@ groups:
         annotations:
           summary: The NOSPACE alarm is raised.
           description: '"{{ $labels.job }}" rejects writes that add data, until the alarm is disarmed.'
-          runbook_url: docs/runbooks.md#recovering-from-a-full-quota
+          runbook_url: docs/guides/runbooks.md#recovering-from-a-full-quota
       - alert: rusdCorruptAlarm
         expr: max by (job) (etcd_debugging_server_alarms{alarm_type="CORRUPT"}) > 0
         labels:
@@ -211,7 +211,7 @@ groups:
         annotations:
           summary: The CORRUPT alarm is raised.
           description: 'The data of a member of "{{ $labels.job }}" differs. `etcdctl alarm list` names it.'
-          runbook_url: docs/cluster.md#data-corruption
+          runbook_url: docs/guides/cluster.md#data-corruption
       - alert: rusdQuotaNearlyFull
         expr: max by (job) (etcd_mvcc_db_total_size_in_bytes / (etcd_server_quota_backend_bytes > 0)) >= 0.8
         for: 5m
@@ -220,7 +220,7 @@ groups:
         annotations:
           summary: The database is near its quota.
           description: '"{{ $labels.job }}" uses {{ $value | humanizePercentage }} of its quota.'
-          runbook_url: docs/runbooks.md#recovering-from-a-full-quota
+          runbook_url: docs/guides/runbooks.md#recovering-from-a-full-quota
       - alert: rusdHistoryNotCompacted
         # The revisions survive a restart, and the time of the last compaction does not.
         # Only revisions that are a day old count, so a burst on an idle cluster has time to be compacted.
@@ -238,7 +238,7 @@ groups:
         annotations:
           summary: History grows, and was not compacted for a day.
           description: '"{{ $labels.job }}" keeps {{ $value | humanize }} revisions that are over a day old.'
-          runbook_url: docs/runbooks.md#compact-the-history
+          runbook_url: docs/guides/runbooks.md#compact-the-history
       - alert: rusdDiskShort
         expr: rusd_disk_short > 0
         for: 5m
@@ -247,7 +247,7 @@ groups:
         annotations:
           summary: A member is short of disk space.
           description: '{{ $labels.instance }} keeps no checkpoint, and no Raft log for slow members or the backup.'
-          runbook_url: docs/operating.md#disk-space
+          runbook_url: docs/guides/operating.md#disk-space
       - alert: rusdDiskFull
         expr: rusd_disk_full > 0
         labels:
@@ -255,7 +255,7 @@ groups:
         annotations:
           summary: The data of a member does not fit on its disk.
           description: 'The disk of {{ $labels.instance }} is full. Writes are refused unless a quorum has room.'
-          runbook_url: docs/operating.md#disk-space
+          runbook_url: docs/guides/operating.md#disk-space
       - alert: rusdCheckpointMissing
         expr: rusd_checkpoint_missing > 0
         for: 15m
@@ -264,7 +264,7 @@ groups:
         annotations:
           summary: A single member has no usable checkpoint.
           description: 'Damaged storage on {{ $labels.instance }} could be recovered only from a backup.'
-          runbook_url: docs/operating.md#checkpoints-and-damaged-storage
+          runbook_url: docs/guides/operating.md#checkpoints-and-damaged-storage
       - alert: rusdMemoryPressure
         expr: max_over_time(rusd_memory_pressure[2m]) > 0
         for: 5m
@@ -273,7 +273,7 @@ groups:
         annotations:
           summary: A member is near its memory limit.
           description: '{{ $labels.instance }} delays or rejects writes for lack of memory.'
-          runbook_url: docs/isolation.md#memory-limit
+          runbook_url: docs/guides/isolation.md#memory-limit
       - alert: rusdConnectionsNearLimit
         expr: rusd_client_connections >= 0.9 * (rusd_client_connections_limit > 0)
         for: 5m
@@ -291,4 +291,4 @@ groups:
         annotations:
           summary: A prefix quota or a rate limit rejects requests.
           description: '`rusdctl doctor` names the {{ $labels.kind }} of "{{ $labels.job }}".'
-          runbook_url: docs/isolation.md#quotas-and-rate-limits
+          runbook_url: docs/guides/isolation.md#quotas-and-rate-limits

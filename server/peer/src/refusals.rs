@@ -64,7 +64,7 @@ pub(super) fn text(reason: Reason) -> &'static str {
         }
         Reason::Process(Judgement::Forked) => {
             "the history has forked: the two members have committed different entries. See \"Copies and stale \
-             volumes\" in docs/cluster.md"
+             volumes\" in docs/guides/cluster.md"
         }
         Reason::Process(Judgement::Copy) => {
             "another process of the sender's member answers at its recorded peer URL: the sender runs on a copy of \

@@ -1,4 +1,4 @@
-//! Views of the table: the documented `rusd.toml` and the table in `docs/flags.md`.
+//! Views of the table: the documented `rusd.toml` and the table in `docs/reference/flags.md`.
 //!
 //! Both files are kept in the repository and compared with these views by a test, so neither can drift from the code.
 
@@ -80,7 +80,7 @@ fn help(flag: &Flag) -> String {
     text + &flag.status.remark()
 }
 
-/// `docs/flags.md`: every setting in a table.
+/// `docs/reference/flags.md`: every setting in a table.
 pub fn markdown() -> String {
     let mut text = String::from(
         "# Configuration flags\n\n\
@@ -92,7 +92,7 @@ pub fn markdown() -> String {
          As in etcd, `--config-file` replaces all other flags and environment variables. \
          Put rusd's own settings into that file too:\n\
          rusd refuses to start if a flag or variable of its own differs from the file.\n\
-         [`--dev`](reference/testing.md) is a flag only.\n\n\
+         [`--dev`](testing.md) is a flag only.\n\n\
          If one of etcd's flags is given twice, the last value counts. rusd refuses two different values for a flag or \
          YAML key of its own.\n\
          Those are the settings of `[rusd]` and `usage-*`. Only `--feature-gates` and `--backup-identity` add up.\n\n\
@@ -100,7 +100,7 @@ pub fn markdown() -> String {
          `advertise-client-urls`.\n\n\
          The status column means:\n\n\
          - **supported**: works as described.\n\
-         - **reloadable**: also [reloaded on SIGHUP](operating.md#reloading-the-configuration).\n\
+         - **reloadable**: also [reloaded on SIGHUP](../guides/operating.md#reloading-the-configuration).\n\
          - **no effect**: accepted with a warning, because rusd does not have the mechanism that it tunes.\n\
          - **not built**: any value other than the default is rejected.\n",
     );

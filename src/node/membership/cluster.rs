@@ -99,7 +99,7 @@ impl Cluster {
         Some(format!(
             "the history has forked: {name} has committed other entries than this member, which keeps its data. Stop \
              it, and export the data with `rusdutl snapshot export DATA_DIR FILE`. See \"Copies and stale volumes\" in \
-             docs/cluster.md"
+             docs/guides/cluster.md"
         ))
     }
 

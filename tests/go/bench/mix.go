@@ -13,7 +13,7 @@ import (
 	"rusd/tests/harness"
 )
 
-// kubernetesPrefixes are those that docs/kubernetes.md gives for --peer-compress-prefixes.
+// kubernetesPrefixes are those that docs/guides/kubernetes.md gives for --peer-compress-prefixes.
 const kubernetesPrefixes = "/registry/pods/,/registry/minions/,/registry/leases/,/registry/events/"
 
 type mixCase struct {

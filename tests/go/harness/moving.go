@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// Move runs the commands of docs/moving.md.
+// Move runs the commands of docs/guides/moving.md.
 type Move struct {
 	t   *testing.T
 	dir string
@@ -32,7 +32,7 @@ func NewMove(t *testing.T, source, target *Server, variables ...string) Move {
 // Follow runs the commands under a heading, and answers their question. They must succeed, and print these parts.
 func (m Move) Follow(heading string, parts ...string) {
 	m.t.Helper()
-	steps := Chapters("moving.md")["Steps"]
+	steps := Chapters("guides/moving.md")["Steps"]
 	cmd := exec.CommandContext(m.t.Context(), "bash", "-euc", steps["Prepare the shell"][0]+"\n"+steps[heading][0])
 	cmd.Dir, cmd.Env, cmd.Stdin = m.dir, m.env, strings.NewReader("y\n")
 	out, err := cmd.CombinedOutput()

@@ -34,7 +34,7 @@ func TestLostVolumeAndReinstall(t *testing.T) {
 	r.run(r.deploy("--wait"))
 	members, certificate := r.check(3), r.secret("rusd-peer-tls", "tls.crt")
 	for i := range h.Size(1, 3) {
-		r.runPrepared(h.Chapters("replacing.md")["With Helm"]["With Helm"][0], fmt.Sprint("MEMBER=", i))
+		r.runPrepared(h.Chapters("guides/replacing.md")["With Helm"]["With Helm"][0], fmt.Sprint("MEMBER=", i))
 		old := members
 		if members = r.check(3); members == old {
 			t.Fatalf("the member %d has kept its ID:\n%s", i, members)
@@ -120,7 +120,7 @@ var settledVersion = regexp.MustCompile(`"etcdcluster":"3\.[1-9]`)
 
 func takeoverScript() string {
 	const chapter = "Taking over from etcd"
-	return "IMAGE=rusd TAG=test\n" + h.Chapters("helm.md")[chapter][chapter][0]
+	return "IMAGE=rusd TAG=test\n" + h.Chapters("guides/helm.md")[chapter][chapter][0]
 }
 
 func TestTakeOverAHelmReleaseAfterAMistake(t *testing.T) {

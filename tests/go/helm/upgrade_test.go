@@ -123,7 +123,7 @@ func TestUpgradeFromTheSecondChart(t *testing.T) {
 	})
 }
 
-// The release has TLS, a login and a backup. The commands are those of docs/helm.md.
+// The release has TLS, a login and a backup. The commands are those of docs/guides/helm.md.
 func TestUpgradeByTheManual(t *testing.T) {
 	onlyInLongForm(t)
 	r := newRelease(t, "manual")
@@ -133,7 +133,7 @@ func TestUpgradeByTheManual(t *testing.T) {
 	members := r.check(3)
 	r.awaitBackup()
 
-	steps := h.Chapters("helm.md")["Upgrades"]["Upgrades"]
+	steps := h.Chapters("guides/helm.md")["Upgrades"]["Upgrades"]
 	place := fmt.Sprintf("cd %q; ln -sfn $OLDPWD/packaging .\n", directory("files", r.namespace))
 	r.runbook("Save a snapshot", 0)
 	r.run(place + steps[0] + "\nsed -i 's/repository: last/repository: rusd/; s/tag: .*/tag: \"new\"/' mine.yaml")

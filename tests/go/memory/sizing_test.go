@@ -32,7 +32,7 @@ func (d dataSet) write(t *testing.T, m *harness.Member) {
 	}
 }
 
-// predicted is the rule of docs/operating.md.
+// predicted is the rule of docs/guides/operating.md.
 func (d dataSet) predicted(limit int) int {
 	return 25_000_000 + 110*(d.keys-d.leased) + 330*d.leased + 50*d.olderRevisions + min(limit/6, 180_000_000)
 }

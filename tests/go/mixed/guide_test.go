@@ -24,7 +24,7 @@ const (
 	guideRetryTime = time.Minute
 )
 
-// TestGuide follows docs/migrate.md, from etcd to rusd and back.
+// TestGuide follows docs/guides/migrate.md, from etcd to rusd and back.
 func TestGuide(t *testing.T) {
 	t.Parallel()
 	ways := map[string]func(*operator){
@@ -150,7 +150,7 @@ var serverCommand = regexp.MustCompile(`^(etcd|rusd) `)
 // readGuide returns the commands under each heading of a chapter, one per line.
 func readGuide(chapter string) map[string][]string {
 	sections := map[string][]string{}
-	for heading, blocks := range h.Chapters("migrate.md")[chapter] {
+	for heading, blocks := range h.Chapters("guides/migrate.md")[chapter] {
 		sections[heading] = strings.Split(strings.ReplaceAll(strings.Join(blocks, "\n"), "\\\n", ""), "\n")
 	}
 	return sections

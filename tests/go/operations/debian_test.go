@@ -56,7 +56,7 @@ func TestReplacingDebiansEtcd(t *testing.T) {
 	for name, setup := range etcdSetups {
 		t.Run(name, func(t *testing.T) {
 			namespace.Run(t, syscall.CLONE_NEWNET|syscall.CLONE_NEWPID, func(t *testing.T) {
-				s, chapter := newHosts(t), h.Chapters("migrate.md")["Debian's etcd package"]
+				s, chapter := newHosts(t), h.Chapters("guides/migrate.md")["Debian's etcd package"]
 				maps.Copy(s.steps, chapter)
 				s.install(1, h.SubjectBin())
 				s.installService(1, "etcd", h.EtcdBin(), etcdUnit)

@@ -28,7 +28,7 @@ apt() { [ "$*" = "purge etcd-server" ] && systemctl stop etcd && rm -rf "${ROOT:
 chown() { test -e "${@: -1}"; }
 `
 
-// hosts runs the steps of docs/runbooks.md. Each host has its own network namespace, /etc and /var/lib. All share the
+// hosts runs the steps of docs/guides/runbooks.md. Each host has its own network namespace, /etc and /var/lib. All share the
 // working directory and /mnt. Each step runs in a new shell, so it cannot depend on a variable of another step.
 type hosts struct {
 	t       *testing.T

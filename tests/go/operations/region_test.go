@@ -138,7 +138,7 @@ func (s *hosts) skipWaits(on ...int) {
 func TestRegionalFailover(t *testing.T) {
 	namespace.Run(t, syscall.CLONE_NEWNET|syscall.CLONE_NEWPID, func(t *testing.T) {
 		s, page := newHosts(t), h.Chapter{}
-		for _, chapter := range h.Chapters("regions.md") {
+		for _, chapter := range h.Chapters("guides/regions.md") {
 			maps.Copy(page, chapter)
 		}
 		maps.Copy(s.steps, page)

@@ -17,23 +17,23 @@ import (
 )
 
 const (
-	runbooks = "runbooks.md"
+	runbooks = "guides/runbooks.md"
 	// shellSetup is the chapter whose commands come before each step.
 	shellSetup = "Preparing the shell"
-	// replacing is the chapter whose commands are in docs/replacing.md.
+	// replacing is the chapter whose commands are in docs/guides/replacing.md.
 	replacing = "Replacing a member"
-	// production is the chapter whose commands are in docs/production.md.
+	// production is the chapter whose commands are in docs/guides/production.md.
 	production = "A complete configuration"
 )
 
 func runbookChapters() map[string]h.Chapter {
 	chapters := h.Chapters(runbooks)
-	chapters[replacing] = h.Chapters("replacing.md")["By hand"]
-	chapters[production] = h.Chapters("production.md")[production]
+	chapters[replacing] = h.Chapters("guides/replacing.md")["By hand"]
+	chapters[production] = h.Chapters("guides/production.md")[production]
 	return chapters
 }
 
-// tasks follow the chapters of docs/runbooks.md. Those in one list run in order, on one cluster.
+// tasks follow the chapters of docs/guides/runbooks.md. Those in one list run in order, on one cluster.
 // Each begins with the one value "first" under /app/.
 var tasks = map[string][]struct {
 	chapter string
@@ -260,7 +260,7 @@ func (s *hosts) restorePointInTime() {
 	s.putAndArchive("/app/b", "after-the-point")
 
 	s.set("PREFIX", "/app/")
-	preview := h.Chapters("rollback.md")["A Kubernetes control plane"]["Preview"][0]
+	preview := h.Chapters("guides/rollback.md")["A Kubernetes control plane"]["Preview"][0]
 	const variables = "export ETCDCTL_ENDPOINTS=$HOST:2379 URL=file:///mnt/backup/rusd KEY=/etc/rusd/backup.key\n"
 	contains(s.t, s.run(1, variables+preview), "1 to create")
 	s.follow("Undelete keys", 2)

@@ -140,7 +140,7 @@ func TestKeysOfOpenSSL_O10(t *testing.T) {
 
 func TestTheExample(t *testing.T) {
 	bin, dir, root := rusd(t), t.TempDir(), h.Must(filepath.Abs("../../.."))
-	guide := string(h.Must(os.ReadFile(root + "/docs/tls.md")))
+	guide := string(h.Must(os.ReadFile(root + "/docs/guides/tls.md")))
 	shell(t, dir, strings.TrimPrefix(strings.Split(guide, "```")[1], "sh"))
 	s := &h.Server{ClientURL: "https://" + freeAddr(), PeerURL: "https://" + freeAddr()}
 	cmd := exec.Command(bin, "--config="+root+"/config/tls.toml", "--listen-client-urls="+s.ClientURL, "--listen-peer-urls="+s.PeerURL)

@@ -55,11 +55,11 @@ func python(t *testing.T, dir, want string, args ...string) {
 
 func TestPythonAcceptsTheCertificatesOfTheManual(t *testing.T) {
 	rusd(t)
-	runbooks := h.Chapters("runbooks.md")
+	runbooks := h.Chapters("guides/runbooks.md")
 	first, rotation := runbooks["Bootstrapping a cluster with TLS"], runbooks["Rotating the CA"]
 	member := "NAME=member HOST=127.0.0.1\n" + first["Issue a member certificate"][0]
 	bootstrap := first["Create the CA"][0] + "\n" + member
-	guide := strings.TrimPrefix(strings.Split(string(h.Must(os.ReadFile(h.Root()+"/docs/tls.md"))), "```")[1], "sh")
+	guide := strings.TrimPrefix(strings.Split(string(h.Must(os.ReadFile(h.Root()+"/docs/guides/tls.md"))), "```")[1], "sh")
 	for _, c := range []struct {
 		steps  []string
 		client string
@@ -86,7 +86,7 @@ func TestPythonAcceptsTheCertificatesOfTheManual(t *testing.T) {
 	shell(t, dir, strings.Replace(bootstrap, "-addext keyUsage=critical,keyCertSign,cRLSign", "", 1))
 	address := startMutual(t, dir, "member")
 	python(t, dir, "CA cert does not include key usage extension", address, "ca.crt", "root.crt", "root.key")
-	shell(t, dir, h.Chapters("tls.md")[mending][mending][0])
+	shell(t, dir, h.Chapters("guides/tls.md")[mending][mending][0])
 	python(t, dir, "etcdserver", address, "mended-ca.crt", "root.crt", "root.key")
 }
 

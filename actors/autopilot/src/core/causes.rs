@@ -4,10 +4,10 @@ use super::{Answer, Autopilot, Member, Report, State, View, names};
 use rusd_proto::quorum::majority;
 
 const RUNBOOK: &str = "A majority has started without usable data: check that their volumes are mounted. If those are \
-                       lost for good, follow \"Recovering from quorum loss\" in docs/runbooks.md";
+                       lost for good, follow \"Recovering from quorum loss\" in docs/guides/runbooks.md";
 /// A forced member tells all old ones that they are removed. Forcing an old one would stop the new cluster.
 const SUCCEEDED: &str = "Members were told that they are removed. If another member was forced to form a new cluster, \
-                         stop this one and do not force it: see \"When an old member returns\" in docs/cluster.md.";
+                         stop this one and do not force it: see \"When an old member returns\" in docs/guides/cluster.md.";
 
 impl Autopilot {
     /// What each member answers that does not run Raft, and what to do.
@@ -51,7 +51,7 @@ impl Autopilot {
             _ => None,
         };
         let causes: String = voters.iter().filter_map(cause).collect();
-        format!("{causes}See \"No quorum\" in docs/cluster.md")
+        format!("{causes}See \"No quorum\" in docs/guides/cluster.md")
     }
 
     /// For a member that runs Raft. None while an election is the likely cause.
@@ -76,7 +76,7 @@ impl Autopilot {
         } else if self.peers.at(&own.urls).is_some_and(is_original) {
             format!(
                 "this process runs on a copy of the data of {label}, which answers at {recorded}. See \"Copies and \
-                 stale volumes\" in docs/cluster.md"
+                 stale volumes\" in docs/guides/cluster.md"
             )
         } else if has_moved && leader.is_some_and(|it| differs(it.0)) {
             format!(

@@ -101,7 +101,7 @@ fn lost_data(path: &Path, reason: &str) -> String {
         true => format!(
             "{reason}. It may have acknowledged writes that the cluster lacks, so it keeps its data (log in {path}), \
              and neither votes nor serves. Stop it, and export the data with `rusdutl snapshot export DATA_DIR FILE`. \
-             Then choose a side: see \"Copies and stale volumes\" in docs/cluster.md"
+             Then choose a side: see \"Copies and stale volumes\" in docs/guides/cluster.md"
         ),
         false => format!(
             "this member has lost data, and may neither vote nor serve: {reason}. Was its data directory emptied, or \

@@ -76,7 +76,7 @@ impl Vetting {
             tracing::error!(
                 "remote-peer-id" = %member,
                 "the history has forked: the two members have committed different entries. See \"Copies and stale \
-                 volumes\" in docs/cluster.md"
+                 volumes\" in docs/guides/cluster.md"
             );
         }
     }

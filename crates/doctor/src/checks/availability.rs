@@ -13,7 +13,7 @@ const LEARNER_LAG_MAX: u64 = 5000;
 const REMEDIES: &[(&str, &str)] = &[
     ("history has forked", "Keep the member's data until you have exported it."),
     ("waits for a quorum", super::NO_QUORUM),
-    ("waits for its cluster", "See docs/membership.md."),
+    ("waits for its cluster", "See docs/concepts/membership.md."),
     ("authentication failed", "Correct --user and --password."),
     ("user name is empty", "Set --user to a user with the root role."),
     ("permission denied", "Set --user to a user with the root role."),
@@ -21,7 +21,7 @@ const REMEDIES: &[(&str, &str)] = &[
     ("learner", "Add the client URL of a voter to --endpoints."),
     ("no connection available",
      "The member does not follow the log, and its /readyz says why. With missing_files, restart no member until you \
-      have saved a snapshot: see docs/operating.md. The root user's client certificate needs no login."),
+      have saved a snapshot: see docs/guides/operating.md. The root user's client certificate needs no login."),
     ("login failed", "A login needs a quorum. Start the stopped members, or use the root user's client certificate."),
     ("it has expired", "Renew the member's certificate, or the CA that the error names."),
     ("malformed certificate", "Reissue the member's certificate."),
@@ -95,7 +95,7 @@ pub fn endpoints(cluster: &Observed<'_>, found: &mut Findings) {
 
 const SAVE_FIRST: &str = "Move the missing files back, if they still exist. Otherwise run `etcdctl snapshot save` \
     before any restart: the running members may have the last copy of the data. First start the stopped members \
-    that have their files, and save from one of those if there is any. See docs/operating.md.";
+    that have their files, and save from one of those if there is any. See docs/guides/operating.md.";
 
 /// Whether acknowledged writes may exist only in files that a restart would lose.
 fn must_be_saved(cluster: &Observed<'_>) -> bool {
@@ -142,7 +142,7 @@ pub fn health(cluster: &Observed<'_>, found: &mut Findings) {
             let remedy = match member.lacks_files() {
                 true if must_be_saved(cluster) => SAVE_FIRST,
                 true => {
-                    "Move its files back, or replace the member: see docs/replacing.md. Its log names the path."
+                    "Move its files back, or replace the member: see docs/guides/replacing.md. Its log names the path."
                 }
                 false => {
                     "Check the space and the speed of its disk. Restart no other member until it has caught up."
@@ -242,7 +242,7 @@ pub fn quorum(cluster: &Observed<'_>, found: &mut Findings) {
                 "Serving voters: {healthy} of {voters}. The quorum is {quorum}. Sick members: {sick}. A failure may \
                  slow or stop the cluster."
             ),
-            "Repair the sick members before any maintenance. See docs/health.md.",
+            "Repair the sick members before any maintenance. See docs/concepts/health.md.",
         ),
         Some(margin) => {
             shared_nodes(cluster, margin, found);

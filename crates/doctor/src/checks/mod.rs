@@ -109,7 +109,8 @@ impl Findings {
 }
 
 /// That section rules out the harmless causes before it names a forced recovery.
-const NO_QUORUM: &str = "\"No quorum\" in docs/cluster.md lists the causes and their remedies.";
+const NO_QUORUM: &str =
+    "\"No quorum\" in docs/guides/cluster.md lists the causes and their remedies.";
 
 type Check = fn(&Observed<'_>, &mut Findings);
 

@@ -69,7 +69,7 @@ fn remedy(error: &str, verifiers: &[&Member], owner: &str) -> String {
     };
     format!(
         "Add its CA to the --peer-trusted-ca-file of {all}, or give {owner} a valid certificate that names its \
-         address. {restart}. See docs/tls.md."
+         address. {restart}. See docs/guides/tls.md."
     )
 }
 

@@ -48,7 +48,7 @@ pub(super) fn forks(cluster: &Observed<'_>, found: &mut Findings) {
                     "The history has forked: {name} has committed other entries than {by}. Each side may have \
                      acknowledged writes that the other lacks."
                 ),
-                format!("Keep the data of {name}. Follow \"Copies and stale volumes\" in docs/cluster.md."),
+                format!("Keep the data of {name}. Follow \"Copies and stale volumes\" in docs/guides/cluster.md."),
             );
         }
     }
@@ -61,7 +61,7 @@ pub(super) fn links(cluster: &Observed<'_>, found: &mut Findings) {
             PeerFault::Copied => found.add(
                 Level::Warning,
                 format!("A process with a copy of the data of {name} calls {by}, and is refused."),
-                "Stop the copy. See \"Copies and stale volumes\" in docs/cluster.md.",
+                "Stop the copy. See \"Copies and stale volumes\" in docs/guides/cluster.md.",
             ),
             PeerFault::Failed(error) => found.add(
                 Level::Warning,

@@ -26,7 +26,7 @@
 //! | `sled` | `sled/` | data that fits in memory, with plenty of that |
 //! | `memory` | `memory.rs` | tests and the simulator, with injected faults |
 //!
-//! `docs/performance.md` compares them. Where sled finds a segment damaged, it opens with an earlier or a mixed state;
+//! `docs/reference/performance.md` compares them. Where sled finds a segment damaged, it opens with an earlier or a mixed state;
 //! the [`Tally`] is what notices that.
 
 mod batch;

@@ -24,7 +24,7 @@ pub fn purge_risk(data_dir: &Path, wal_dir: Option<&Path>) -> Option<(String, St
             format!("purging the package etcd-server would delete rusd's data in {dir}"),
             format!(
                 "Move the data out of {STATE_DIR}, or install rusd's Debian package, which stops that purge. See \
-                 \"Debian's etcd package\" in docs/migrate.md"
+                 \"Debian's etcd package\" in docs/guides/migrate.md"
             ),
         )
     })

@@ -104,7 +104,7 @@ impl Rescuing<'_> {
             true => Ok(()),
             false => Err(FetchError::Unfit(
                 "the history has forked: it lacks entries that this member has committed. See \"Copies and stale \
-                 volumes\" in docs/cluster.md".to_owned(),
+                 volumes\" in docs/guides/cluster.md".to_owned(),
             )),
         }
     }

@@ -43,7 +43,7 @@ mod tests {
     #[test]
     fn the_doctor_and_the_manual_explain_every_reason() {
         let doctor = include_str!("../../../../crates/doctor/src/checks/refusals.rs");
-        let manual = include_str!("../../../../docs/refusals.md");
+        let manual = include_str!("../../../../docs/reference/refusals.md");
         for (reason, _) in Overload::counts() {
             assert!(doctor.contains(&format!("[\"{reason}\", ")), "{reason}");
             assert!(manual.contains(&format!("| `{reason}` |")), "{reason}");

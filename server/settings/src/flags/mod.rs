@@ -2,7 +2,7 @@
 //!
 //! One row per setting, and everything else is derived from it: the flag `--name`, the variables `ETCD_NAME` and
 //! `RUSD_NAME`, the key `name` in its section of `rusd.toml`, the key in etcd's YAML file, the help text, the
-//! documented `config/rusd.toml` and the table in `docs/flags.md`.
+//! documented `config/rusd.toml` and the table in `docs/reference/flags.md`.
 //!
 //! The [`Status`] of a row says honestly what giving the setting does. Nothing is silently accepted and ignored: a
 //! setting without effect gets a warning line, and one that asks for something this build does not have is refused.

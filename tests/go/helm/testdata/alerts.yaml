@@ -55,7 +55,7 @@ tests:
             exp_annotations:
               summary: A member is sick. Clients may not notice it until another member fails.
               description: a is sick (slow_disk). `rusdctl doctor` has the remedy.
-              runbook_url: docs/health.md#sick-members
+              runbook_url: docs/concepts/health.md#sick-members
   - name: a member that does not know the proof's age hides no overdue proof
     interval: 1m
     input_series:

@@ -1,4 +1,4 @@
-//! A majority of the initial members lose their disks. `docs/durability.md` has the outcomes.
+//! A majority of the initial members lose their disks. `docs/concepts/durability.md` has the outcomes.
 
 use super::{CONVERGENCE_MS, World};
 use crate::checks::Checks;
