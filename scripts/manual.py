@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Generates the parts of the manual that are not written by hand.
 
-    scripts/manual.py flags [--write]    checks that docs/reference has the current --help of rusdctl and rusdutl
+    scripts/manual.py flags [--write]    checks that docs/reference/flags has the current --help of rusdctl and rusdutl
     scripts/manual.py site               builds target/site/book with mdBook, and checks the links of the result
 
 The programs are those beside $RUSD_BIN, or the debug build.
@@ -70,7 +70,7 @@ def flags(*, write: bool) -> None:
     for tool in ("rusdctl", "rusdutl"):
         if not (programs / tool).is_file():
             sys.exit(f"{programs / tool} is missing: run cargo build, or set RUSD_BIN")
-        page = ROOT / "docs/reference" / f"{tool}.md"
+        page = ROOT / "docs/reference/flags" / f"{tool}.md"
         note = "<!-- Generated from --help by scripts/manual.py. -->\n"
         text = "\n\n".join([*paragraphs(programs, [tool], set()), note])
         if write:

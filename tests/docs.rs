@@ -27,7 +27,7 @@ fn pages() -> Vec<PathBuf> {
     let docs = fs::read_dir(root().join("docs")).unwrap();
     let folders = docs.map(|entry| entry.unwrap().path());
     let folders = folders.filter(|path| path.is_dir());
-    let folders = folders.chain([root().to_owned(), root().join("docs")]);
+    let folders = folders.chain(["", "docs", "docs/reference/flags"].map(|dir| root().join(dir)));
     folders.flat_map(|dir| markdown(&dir)).collect()
 }
 
@@ -115,6 +115,52 @@ fn each_alert_links_to_its_remedy() {
         let exists = page.is_file() && (heading.is_empty() || has_heading(&page, heading));
         assert!(exists, "{link} leads nowhere");
     }
+}
+
+/// The files that the Debian package installs below `/usr/share/doc/rusd`, at the path that they have in the tree.
+fn packaged() -> Vec<PathBuf> {
+    let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
+    let mut files = Vec::new();
+    for line in manifest.lines() {
+        let [_, source, _, target, ..] = line.split('"').collect::<Vec<_>>()[..] else {
+            continue;
+        };
+        let (dir, name) = source.rsplit_once('/').unwrap_or(("", source));
+        if Path::new(target) != Path::new("usr/share/doc/rusd").join(dir) {
+            continue;
+        }
+        let before = files.len();
+        for entry in fs::read_dir(root().join(dir)).unwrap() {
+            let path = entry.unwrap().path();
+            let found = path.file_name().unwrap().to_string_lossy();
+            let ending = name.strip_prefix('*');
+            if ending.map_or(found == name, |ending| found.ends_with(ending)) {
+                files.push(path.canonicalize().unwrap());
+            }
+        }
+        assert!(files.len() > before, "the asset {source} names no file");
+    }
+    files
+}
+
+#[test]
+fn the_debian_package_has_every_page_and_what_the_manual_links_to() {
+    let mut needed = pages();
+    let is_for_users = |page: &PathBuf| {
+        !page.starts_with(root().join("docs/dev")) && !page.ends_with("CONTRIBUTING.md")
+    };
+    for page in pages().into_iter().filter(is_for_users) {
+        let text = fs::read_to_string(&page).unwrap();
+        let targets = links(&text).filter_map(|link| link.split('#').next());
+        let targets = targets.map(|target| page.with_file_name(target));
+        needed.extend(targets.filter(|target| target.is_file()));
+    }
+    let packaged = packaged();
+    needed.retain(|file| !packaged.contains(&file.canonicalize().unwrap()));
+    assert!(
+        needed.is_empty(),
+        "add these to the assets of [package.metadata.deb] in Cargo.toml: {needed:#?}"
+    );
 }
 
 #[test]
