@@ -7,7 +7,7 @@ import (
 	"os"
 	"regexp"
 	"slices"
-	"strings"
+	"strconv"
 	"time"
 
 	"rusd/tests/harness"
@@ -16,69 +16,126 @@ import (
 // kubernetesPrefixes are those that docs/guides/kubernetes.md gives for --peer-compress-prefixes.
 const kubernetesPrefixes = "/registry/pods/,/registry/minions/,/registry/leases/,/registry/events/"
 
+// mixStagger separates the loads that run at once, so that their calls do not coincide.
+const mixStagger = 50 * time.Millisecond
+
 type mixCase struct {
 	name   string
 	hasTLS bool
 	// isEncrypted replaces each value by random bytes, as an encrypting API server writes.
 	isEncrypted bool
+	// connections is the number to each member, or 0 for one.
+	connections int
+	// prepare is not measured. pace starts the calls.
+	prepare, pace func(*controlPlane)
+	// per is the kind of latency by whose count the CPU time is divided, if any.
+	per string
 }
 
-var mixCases = []mixCase{{name: "plain"}, {name: "TLS", hasTLS: true}, {name: "encrypted", isEncrypted: true}}
+var mixCases = []mixCase{
+	{name: "plain", prepare: (*controlPlane).prepareMix, pace: (*controlPlane).paceMix},
+	{name: "TLS", prepare: (*controlPlane).prepareMix, pace: (*controlPlane).paceMix, hasTLS: true},
+	{name: "encrypted", prepare: (*controlPlane).prepareMix, pace: (*controlPlane).paceMix, isEncrypted: true},
+}
 
+var singleCases = []mixCase{
+	{name: "fan-out", prepare: (*controlPlane).prepareFanOut, pace: (*controlPlane).paceFanOut, per: "event", connections: 50},
+	{name: "txns", prepare: func(*controlPlane) {}, pace: (*controlPlane).paceTxns, per: "write"},
+}
+
+// mixRun is what one table reports.
 type mixRun struct {
-	nodes     int
-	duration  time.Duration
-	distance  *distance
-	workloads []workload
+	nodes, rounds int
+	duration      time.Duration
+	// distance is nil for a single member, which has no relays and no delayed syncs.
+	distance   *distance
+	workloads  []workload
+	subjects   []subject
+	isTogether bool
 }
 
-// mix measures what the load of three API servers costs, at fixed rates.
-func mix(args []string) (err error) {
+// mix measures what everyday loads cost, at fixed rates.
+func mix(args []string) error {
 	fs := flag.NewFlagSet("mix", flag.ExitOnError)
 	var run mixRun
-	fs.IntVar(&run.nodes, "nodes", 1000, "the size of the Kubernetes cluster; all rates are proportional to it")
+	nodes := fs.String("nodes", "1000", "a list of sizes of the Kubernetes cluster, such as 100,350; all rates of the mix are proportional to it")
 	fs.DurationVar(&run.duration, "duration", time.Minute, "of each measurement")
-	rounds := fs.Int("rounds", 1, "alternate rounds; medians are reported")
-	only := fs.String("only", "", "regular expression of the cases: plain, TLS, encrypted")
-	apart := fs.String("distance", "zones", distanceSyntax)
+	fs.IntVar(&run.rounds, "rounds", 1, "rounds on new members; medians are reported")
+	fs.BoolVar(&run.isTogether, "together", false, "run the servers at once, so that the host's drift cancels out; reports no latencies")
+	only := fs.String("only", "", "regular expression of the cases: plain, TLS and encrypted have three members, fan-out and txns have one")
+	apart := fs.String("distance", "zones", "for three members, a list of "+distanceSyntax)
 	parent := fs.String("dir", "/dev/shm", "where the members keep their data; a disk adds its own time to each sync")
-	before := fs.String("before", "", "another build of rusd, measured beside this one")
+	before := fs.String("before", "", "another build of rusd, measured beside this one; with -etcd=false, ratios are to that build")
 	withEtcd := fs.Bool("etcd", true, "compare with etcd")
-	compresses := fs.Bool("compressed", true, "also measure rusd with --peer-compress-prefixes")
+	compresses := fs.Bool("compressed", false, "also measure rusd with --peer-compress-prefixes")
 	volume := volumeFlag(fs)
 	fs.Parse(args)
-	wanted, err := regexp.Compile(*only)
-	cases := slices.DeleteFunc(slices.Clone(mixCases), func(c mixCase) bool { return err != nil || !wanted.MatchString(c.name) })
-	if len(cases) == 0 || min(run.nodes, *rounds) < 1 || run.duration < time.Second || fs.NArg() > 0 {
-		return errors.New("nothing to measure: -only must match a case, -nodes and -rounds must be positive, and -duration at least 1s")
+	sizes, errSizes := list(*nodes, strconv.Atoi)
+	distances, errDistances := list(*apart, parseDistance)
+	wanted, errWanted := regexp.Compile(*only)
+	if err := first(errSizes, errDistances, errWanted); err != nil {
+		return fmt.Errorf("reading -nodes, -distance and -only: %w", err)
 	}
-	if run.distance, err = parseDistance(*apart); err != nil {
-		return err
+	isUnwanted := func(c mixCase) bool { return !wanted.MatchString(c.name) }
+	ofThree, ofOne := slices.DeleteFunc(slices.Clone(mixCases), isUnwanted), slices.DeleteFunc(slices.Clone(singleCases), isUnwanted)
+	if min(len(ofThree)+len(ofOne), len(sizes), len(distances), run.rounds) < 1 || slices.Min(sizes) < 1 || run.duration < time.Second || fs.NArg() > 0 {
+		return errors.New("nothing to measure: -only must match a case, -distance must name one, -nodes and -rounds must be positive, and -duration at least 1s")
 	}
-	run.distance.volume = *volume
-	if run.workloads, err = podWorkloads("", 3*run.nodes); err != nil {
-		return err
+	if run.subjects = mixSubjects(*withEtcd, *before, *compresses); run.isTogether && len(run.subjects) < 2 {
+		return errors.New("-together needs two servers: remove -etcd=false, or add -before")
+	}
+	if *volume != "" && len(ofOne) > 0 {
+		return errors.New("-volume is only for three members: choose their cases, as in -only plain")
 	}
 	dir, err := useTempDirIn(*parent)
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	rep := newReport()
-	for round := 1; round <= *rounds; round++ {
-		for _, c := range cases {
-			for _, sub := range mixSubjects(*withEtcd, *before, *compresses) {
-				r := &recorder{subject: sub.name, round: round}
-				if err := run.measure(r, c, sub); err != nil {
-					return fmt.Errorf("%s, %s: %w", c.name, sub.name, err)
-				}
-				rep.add(sub.name, r.measures)
+	// These come first, because the relays raise the number of the runtime's processors.
+	if err := run.compare("one member", fmt.Sprintf("One member with data in %s, and no delays.", *parent), ofOne); err != nil {
+		return err
+	}
+	for _, d := range distances {
+		for _, size := range sizes {
+			three := run
+			three.nodes, three.distance, d.volume = size, d, *volume
+			conditions := fmt.Sprintf("Clusters of three with data in %s. %s", *parent, d.conditions())
+			if err := three.compare(fmt.Sprintf("%d nodes, %v", size, d), conditions, ofThree); err != nil {
+				return err
 			}
 		}
 	}
-	conditions := fmt.Sprintf("%s. Clusters of three with data in %s. %s The load of %d nodes. Medians of %d alternate rounds of %v.",
-		machine(), *parent, run.distance.conditions(), run.nodes, *rounds, run.duration)
-	fmt.Println("\n" + rep.markdown(conditions, ""))
+	return nil
+}
+
+// compare prints one table.
+func (run mixRun) compare(title, conditions string, cases []mixCase) (err error) {
+	if len(cases) == 0 {
+		return nil
+	}
+	if run.workloads, err = podWorkloads("", max(1, 3*run.nodes)); err != nil {
+		return err
+	}
+	rep, atOnce := newReport(), 1
+	if rep.title = title; run.isTogether {
+		rep.title, atOnce = title+", at once", len(run.subjects)
+	}
+	for round := 1; round <= run.rounds; round++ {
+		for _, c := range cases {
+			for subjects := range slices.Chunk(run.subjects, atOnce) {
+				if err := run.measure(rep, round, c, subjects); err != nil {
+					return fmt.Errorf("%s, %s: %w", title, c.name, err)
+				}
+			}
+		}
+	}
+	conditions = fmt.Sprintf("%s. %s Medians of %d rounds of %v.", machine(), conditions, run.rounds, run.duration)
+	if run.isTogether {
+		fmt.Printf("\n%s\n\n%s\n", conditions, rep.paired())
+	} else {
+		fmt.Println("\n" + rep.markdown(conditions, ""))
+	}
 	return nil
 }
 
@@ -97,65 +154,28 @@ func mixSubjects(withEtcd bool, before string, compresses bool) (subjects []subj
 	return subjects
 }
 
-// mixUsage is what all members have used so far.
-type mixUsage struct {
-	at                 time.Time
-	cpu                time.Duration
-	wakeUps, peerBytes int64
-}
-
-func (f *faulty) mixUsage() (sum mixUsage, err error) {
-	links, _ := f.distances.Load(peerLinks)
-	sum.at, sum.peerBytes = time.Now(), links.(*delay).bytes.Load()
-	for _, m := range f.Members {
-		cpu, errCPU := harness.CPU(m.Pid())
-		wakeUps, errWakeUps := harness.WakeUps(m.Pid())
-		sum.cpu, sum.wakeUps, err = sum.cpu+cpu, sum.wakeUps+wakeUps, first(err, errCPU, errWakeUps)
+// measure starts new members for each subject, and then runs their loads at once.
+func (run mixRun) measure(rep *report, round int, c mixCase, subjects []subject) error {
+	sides := make([]*mixSide, len(subjects))
+	for i, sub := range subjects {
+		sides[i] = &mixSide{mixRun: run, mixCase: c, recorder: recorder{subject: sub.name, round: round}}
+		defer sides[i].close()
+		if err := sides[i].start(sub); err != nil {
+			return fmt.Errorf("%s: %w", sub.name, err)
+		}
 	}
-	return sum, err
-}
-
-// measure uses a new cluster.
-func (run mixRun) measure(r *recorder, c mixCase, sub subject) error {
-	kind := harness.Options{Bin: sub.bin, Flags: sub.flags}
-	if dir := scratch(os.TempDir()); c.hasTLS {
-		kind.TLS = harness.NewAuthority(dir, "ca").Issue(dir, "root")
+	var loads []<-chan error
+	for _, side := range sides {
+		fmt.Printf("  %-12s round %d  %s: the load begins, and the first member is process %d\n", side.subject, round, c.name, side.members.Members[0].Pid())
+		loads = append(loads, async(side.load))
+		time.Sleep(mixStagger)
 	}
-	f, err := run.distance.start(kind)
-	if err != nil {
-		return err
+	var failure error
+	for i, side := range sides {
+		if err := <-loads[i]; err != nil {
+			failure = errors.Join(failure, fmt.Errorf("%s: %w", side.subject, err))
+		}
+		rep.add(side.subject, side.measures)
 	}
-	defer f.close()
-	plane, err := startControlPlane(f.Members, run, c.isEncrypted)
-	if err != nil {
-		return err
-	}
-	defer plane.close()
-	members := &cluster{recorder: r, Cluster: &f.Cluster}
-	if err := members.awaitIdle(); err != nil {
-		return err
-	}
-	before, errBefore := f.mixUsage()
-	errLoad := plane.load()
-	after, errAfter := f.mixUsage()
-	_, peak, errPeak := harness.RSS(f.Members[0].Pid())
-	disk, errDisk := harness.DiskUse(f.Members[0].DataDir())
-	if err := first(errLoad, errBefore, errAfter, errPeak, errDisk); err != nil {
-		return err
-	}
-	add := func(name, unit string, value float64) {
-		r.add(measure{Name: c.name + ": " + name, Unit: unit, Better: "less", Value: value})
-	}
-	seconds := after.at.Sub(before.at).Seconds()
-	add("CPU of all members", "cores", (after.cpu-before.cpu).Seconds()/seconds)
-	add("wake-ups", "1/s", float64(after.wakeUps-before.wakeUps)/seconds)
-	add("between members", "MB/s", float64(after.peerBytes-before.peerBytes)/1e6/seconds)
-	for kind := range strings.FieldsSeq("write get event") {
-		add(kind+" p50", "ms", ms(plane.quantile(kind, 0.5)))
-		add(kind+" p99", "ms", ms(plane.quantile(kind, 0.99)))
-	}
-	add("list of all pods", "ms", ms(plane.quantile("list", 0.5)))
-	add("peak memory of one member", "MB", float64(peak)/1e6)
-	add("disk of one member", "MB", float64(disk)/1e6)
-	return nil
+	return failure
 }

@@ -3,13 +3,17 @@ package main
 import (
 	"context"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
 	"rusd/tests/harness"
 )
@@ -22,7 +26,13 @@ const (
 	startingPods = 50
 )
 
-// controlPlane has three API servers. Each is a client of one member, and watches pods and leases.
+// The loads of a single member. Their rates are per second.
+const (
+	fanOutRate, fanOutStreams, fanOutKey = 10, 5000, "/fan-out"
+	txnRate, txnKeys                     = 300, 1000
+)
+
+// controlPlane has the clients of one measurement. In the mix, each is the API server of one member.
 type controlPlane struct {
 	mixRun
 	isEncrypted bool
@@ -30,6 +40,7 @@ type controlPlane struct {
 	ctx         context.Context
 	fail        context.CancelCauseFunc
 	watches     sync.WaitGroup
+	calls       sync.WaitGroup
 	// newest is the revision of a recent write.
 	newest atomic.Int64
 
@@ -38,6 +49,8 @@ type controlPlane struct {
 	// unseen has the watched writes that some server has not seen yet.
 	unseen    map[objectVersion]*sentWrite
 	latencies map[string]*histogram
+	// responses counts the watch responses that had events.
+	responses int
 }
 
 type object struct{ revision, version int64 }
@@ -52,7 +65,7 @@ type sentWrite struct {
 	watchers int
 }
 
-// startControlPlane connects the servers, stores the running pods, and starts the watches.
+// startControlPlane makes one connection for each element of members.
 func startControlPlane(members []*harness.Member, run mixRun, isEncrypted bool) (p *controlPlane, err error) {
 	p = &controlPlane{mixRun: run, isEncrypted: isEncrypted, objects: map[string]object{},
 		unseen: map[objectVersion]*sentWrite{}, latencies: map[string]*histogram{}}
@@ -65,16 +78,20 @@ func startControlPlane(members []*harness.Member, run mixRun, isEncrypted bool) 
 		}
 		p.servers = append(p.servers, server)
 	}
+	return p, nil
+}
+
+// prepareMix stores the running pods, and watches pods and leases at each member.
+func (p *controlPlane) prepareMix() {
 	const batch = 4 * podsPerNode
 	for from := 0; from < p.nodes*podsPerNode; from += batch {
 		p.timed("fill", time.Now(), func(ctx context.Context) error { return p.storePods(ctx, from, min(from+batch, p.nodes*podsPerNode)) })
 	}
 	for _, server := range p.servers {
 		for _, prefix := range []string{"/registry/pods/", "/registry/leases/"} {
-			p.watches.Go(func() { p.watch(server, prefix) })
+			p.watch(server, &pb.WatchCreateRequest{Key: []byte(prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(prefix)), PrevKv: true})
 		}
 	}
-	return p, nil
 }
 
 func (p *controlPlane) close() {
@@ -128,23 +145,44 @@ func (p *controlPlane) storePods(ctx context.Context, from, to int) error {
 	return nil
 }
 
-func (p *controlPlane) watch(server *clientv3.Client, prefix string) {
-	options := []clientv3.OpOption{clientv3.WithPrefix(), clientv3.WithPrevKV(), clientv3.WithRev(p.newest.Load() + 1)}
-	for response := range server.Watch(clientv3.WithRequireLeader(p.ctx), prefix, options...) {
-		if err := response.Err(); err != nil {
-			p.fail(fmt.Errorf("watching %s: %w", prefix, err))
-		}
-		p.mu.Lock()
-		for _, event := range response.Events {
-			id := objectVersion{string(event.Kv.Key), event.Kv.Version}
-			if sent := p.unseen[id]; sent != nil {
-				p.histogram("event").add(time.Since(sent.due))
-				if sent.watchers--; sent.watchers == 0 {
-					delete(p.unseen, id)
+// watch opens a stream, and returns once the server has created the watch. A repeated or reordered event ends the load.
+// It uses the client's gRPC stub, because the library's own watcher takes more CPU for an event than either server.
+func (p *controlPlane) watch(server *clientv3.Client, request *pb.WatchCreateRequest) {
+	stream, err := pb.NewWatchClient(server.ActiveConnection()).Watch(clientv3.WithRequireLeader(p.ctx), grpc.MaxCallRecvMsgSize(math.MaxInt32))
+	if err == nil {
+		create := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: request}}
+		err = pipeline(stream, 1, func(int) *pb.WatchRequest { return create }, func(r *pb.WatchResponse) bool { return r.Created && !r.Canceled })
+	}
+	p.watches.Go(func() {
+		for revision := int64(0); err == nil; {
+			var response *pb.WatchResponse
+			if response, err = stream.Recv(); response.GetCanceled() {
+				err = fmt.Errorf("the server cancelled it: %v", response)
+			}
+			for _, event := range response.GetEvents() {
+				if event.Kv.ModRevision <= revision {
+					err = fmt.Errorf("revision %d came after %d", event.Kv.ModRevision, revision)
 				}
+				revision = event.Kv.ModRevision
+			}
+			p.noteEvents(response.GetEvents())
+		}
+		p.fail(fmt.Errorf("watching %s: %w", request.Key, err))
+	})
+}
+
+func (p *controlPlane) noteEvents(events []*mvccpb.Event) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.responses += min(1, len(events))
+	for _, event := range events {
+		id := objectVersion{string(event.Kv.Key), event.Kv.Version}
+		if sent := p.unseen[id]; sent != nil {
+			p.histogram("event").add(time.Since(sent.due))
+			if sent.watchers--; sent.watchers == 0 {
+				delete(p.unseen, id)
 			}
 		}
-		p.mu.Unlock()
 	}
 }
 
@@ -154,12 +192,6 @@ func (p *controlPlane) histogram(kind string) *histogram {
 		p.latencies[kind] = &histogram{}
 	}
 	return p.latencies[kind]
-}
-
-func (p *controlPlane) quantile(kind string, share float64) time.Duration {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.histogram(kind).quantile(share)
 }
 
 // timed ends the load at the first failure.
@@ -220,51 +252,71 @@ func listPods(ctx context.Context, server *clientv3.Client) error {
 	}
 }
 
-// load sends each kind of call at its rate, to the servers in turn, and waits for the last event.
-func (p *controlPlane) load() error {
-	var calls sync.WaitGroup
-	start, scale := time.Now(), float64(p.nodes)/1000
-	// gap returns the seconds from one call to the next.
-	repeat := func(gap func() float64, call func(n int, server *clientv3.Client)) {
-		calls.Go(func() {
-			for n, at := 0, gap()/2; at < p.duration.Seconds(); n, at = n+1, at+gap() {
-				if waitFor(p.ctx, time.Until(start.Add(time.Duration(at*float64(time.Second))))) {
-					calls.Go(func() { call(n, p.servers[n%len(p.servers)]) })
-				}
+// repeat starts calls in the background, at the servers in turn. gap returns the seconds from one call to the next.
+func (p *controlPlane) repeat(gap func() float64, call func(n int, server *clientv3.Client)) {
+	start := time.Now()
+	p.calls.Go(func() {
+		for n, at := 0, gap()/2; at < p.duration.Seconds(); n, at = n+1, at+gap() {
+			if waitFor(p.ctx, time.Until(start.Add(time.Duration(at*float64(time.Second))))) {
+				p.calls.Go(func() { call(n, p.servers[n%len(p.servers)]) })
 			}
-		})
-	}
-	atRandom := func(seed uint64, rate float64) func() float64 {
-		rnd := rand.New(rand.NewPCG(seed, 0))
-		return func() float64 { return rnd.ExpFloat64() / (rate * scale) }
-	}
+		}
+	})
+}
+
+func every(seconds float64) func() float64 { return func() float64 { return seconds } }
+
+func atRandom(seed uint64, rate float64) func() float64 {
+	rnd := rand.New(rand.NewPCG(seed, 0))
+	return func() float64 { return rnd.ExpFloat64() / rate }
+}
+
+// paceMix starts each kind of call at its rate.
+func (p *controlPlane) paceMix() {
+	scale := float64(p.nodes) / 1000
 	lease := func(n int) string { return fmt.Sprint("/registry/leases/kube-node-lease/node-", n%p.nodes) }
-	repeat(atRandom(1, podWriteRate), func(n int, server *clientv3.Client) {
+	p.repeat(atRandom(1, scale*podWriteRate), func(n int, server *clientv3.Client) {
 		version := n % podVersions
 		key, value := p.pod(p.nodes*podsPerNode+n/podVersions-version*min(startingPods, p.nodes), version)
 		p.write(server, key, value, len(p.servers))
 	})
-	repeat(atRandom(2, leaseWriteRate), func(n int, server *clientv3.Client) { p.write(server, lease(n), p.small(500), len(p.servers)) })
-	repeat(atRandom(3, eventRate), func(n int, server *clientv3.Client) {
+	p.repeat(atRandom(2, scale*leaseWriteRate), func(n int, server *clientv3.Client) { p.write(server, lease(n), p.small(500), len(p.servers)) })
+	p.repeat(atRandom(3, scale*eventRate), func(n int, server *clientv3.Client) {
 		p.write(server, fmt.Sprint("/registry/events/default/", n), p.small(700), 0)
 	})
-	repeat(atRandom(4, getRate), func(n int, server *clientv3.Client) {
+	p.repeat(atRandom(4, scale*getRate), func(n int, server *clientv3.Client) {
 		p.timed("get", time.Now(), func(ctx context.Context) error { return errOf(server.Get(ctx, lease(n))) })
 	})
-	repeat(func() float64 { return 20 }, func(_ int, server *clientv3.Client) {
+	p.repeat(every(20), func(_ int, server *clientv3.Client) {
 		p.timed("list", time.Now(), func(ctx context.Context) error { return listPods(ctx, server) })
 	})
 	// Each compaction keeps the history since the previous one.
 	var previous atomic.Int64
 	previous.Store(p.newest.Load())
-	repeat(func() float64 { return 30 }, func(_ int, server *clientv3.Client) {
+	p.repeat(every(30), func(_ int, server *clientv3.Client) {
 		p.timed("compaction", time.Now(), func(ctx context.Context) error { return errOf(server.Compact(ctx, previous.Swap(p.newest.Load()))) })
 	})
-	calls.Wait()
-	return first(context.Cause(p.ctx), p.awaitEvents())
 }
 
-func (p *controlPlane) awaitEvents() error {
+func (p *controlPlane) prepareFanOut() {
+	for n := range fanOutStreams {
+		p.watch(p.servers[n%len(p.servers)], &pb.WatchCreateRequest{Key: []byte(fanOutKey)})
+	}
+}
+
+func (p *controlPlane) paceFanOut() {
+	p.repeat(every(1.0/fanOutRate), func(int, *clientv3.Client) { p.write(p.servers[0], fanOutKey, p.small(256), fanOutStreams) })
+}
+
+func (p *controlPlane) paceTxns() {
+	p.repeat(atRandom(1, txnRate), func(n int, server *clientv3.Client) {
+		p.write(server, fmt.Sprint("/txns/", n%txnKeys), p.small(2000), 0)
+	})
+}
+
+// finish waits for the last call, and for every event.
+func (p *controlPlane) finish() error {
+	p.calls.Wait()
 	return harness.Until(zoneTimeout, func() error {
 		p.mu.Lock()
 		defer p.mu.Unlock()

@@ -64,6 +64,8 @@ func short(v float64) string {
 		return fmt.Sprintf("%.1f k", v/1e3)
 	case v >= 100:
 		return fmt.Sprintf("%.0f", v)
+	case v < 0.1:
+		return fmt.Sprintf("%.3f", v)
 	default:
 		return fmt.Sprintf("%.2f", v)
 	}
@@ -116,6 +118,27 @@ func (r *report) markdown(conditions, openConditions string) string {
 		fmt.Fprintf(&b, "| %s |%s", row, r.latencies(row))
 	}
 	return b.String()
+}
+
+// paired is the table for subjects that ran at once. A ratio is the median of the rounds' ratios, which follow it.
+func (r *report) paired() string {
+	text := fmt.Sprintf("| %s | unit | %s |", r.title, r.subjects[0])
+	for _, s := range r.subjects[1:] {
+		text += fmt.Sprintf(" %s | ratio | %[1]s, each round |", s)
+	}
+	text += "\n|---|---|---:|" + strings.Repeat("---:|---:|---|", len(r.subjects)-1) + "\n"
+	for _, row := range r.rows {
+		text += fmt.Sprintf("| %s | %s | %s |", row, r.any(row).Unit, short(r.median(r.subjects[0], row, figure)))
+		for _, s := range r.subjects[1:] {
+			var ratios []float64
+			for round, base := range r.all[r.subjects[0]][row] {
+				ratios = append(ratios, r.all[s][row][round].Value/base.Value)
+			}
+			text += fmt.Sprintf(" %s | %s | %s |", short(r.median(s, row, figure)), ratio(median(ratios), 1), strings.Trim(fmt.Sprintf("%.3f", ratios), "[]"))
+		}
+		text += "\n"
+	}
+	return text
 }
 
 // rowsOf are the rows of one of the two tables.

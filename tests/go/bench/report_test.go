@@ -33,3 +33,20 @@ Open.
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 }
+
+func TestAPairedRatioIsTheMedianOfTheRoundsRatios(t *testing.T) {
+	r := newReport()
+	r.title = "at once"
+	// The ratio of the medians would be 0.60x.
+	for _, round := range [][2]float64{{10, 5}, {20, 16}, {30, 12}} {
+		r.add("etcd", []measure{{Name: "CPU", Unit: "µs", Value: round[0]}})
+		r.add("rusd", []measure{{Name: "CPU", Unit: "µs", Value: round[1]}})
+	}
+	want := `| at once | unit | etcd | rusd | ratio | rusd, each round |
+|---|---|---:|---:|---:|---|
+| CPU | µs | 20.00 | 12.00 | 0.50x | 0.500 0.800 0.400 |
+`
+	if got := r.paired(); got != want {
+		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+}
