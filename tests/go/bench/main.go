@@ -7,7 +7,7 @@
 //	bench isolation watches a quiet client of a cluster that another client floods
 //	bench cluster   loads clusters, takes members from them, and gives them new ones
 //	bench zones     runs each kind of call on members that are a distance apart
-//	bench mix       measures what the load of three API servers costs, in three zones
+//	bench mix       measures what everyday loads cost: three API servers in three zones, a fan-out, and txns
 //	bench faults    watches the clients of a cluster with a sick member or a lost leader
 //	bench compare-faults reports the faults under which clients fare worse than with etcd
 //	bench membership replaces, resizes and restarts members that have --auto-membership
@@ -20,6 +20,7 @@
 //	bench pods      writes and compacts pods of 15 kB
 //	bench cost      counts instructions and allocations per request, against a budget
 //	bench train     runs the load for profile-guided optimization
+//	bench trace-idle lists the functions that a member runs to start and to idle
 //	bench load      runs one load on a server that is already there
 package main
 
@@ -40,7 +41,7 @@ import (
 func main() {
 	interceptSyncs()
 	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|isolation|cluster|zones|mix|faults|compare-faults|membership|backup|rollback|compaction|large-host|scale|growth|pods|cost|usage|proxy|train|load [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|soak|starve|isolation|cluster|zones|mix|faults|compare-faults|membership|backup|rollback|compaction|large-host|scale|growth|pods|cost|usage|proxy|train|trace-idle|load [flags]")
 		os.Exit(2)
 	}
 	var err error
@@ -65,6 +66,8 @@ func main() {
 		err = compareFaults(os.Args[2:])
 	case sideCommand:
 		err = runSide()
+	case syncProbeCommand:
+		err = probeSyncs(os.Args[2])
 	case "membership":
 		err = membership(os.Args[2:])
 	case "backup":
@@ -89,6 +92,8 @@ func main() {
 		err = proxies(os.Args[2:])
 	case "train":
 		err = train(os.Args[2:])
+	case "trace-idle":
+		err = traceIdle(os.Args[2:])
 	case "load":
 		err = single(os.Args[2:])
 	default:

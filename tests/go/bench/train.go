@@ -19,6 +19,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	"rusd/tests/harness"
 )
@@ -31,12 +32,14 @@ type trainingCluster struct {
 	secure bool
 	// proxied sends the requests through the gRPC proxy.
 	proxied bool
+	// hasSlowDisks makes each Raft thread hand its appends over, as it does where a sync takes a millisecond.
+	hasSlowDisks bool
 	// weight multiplies the rounds.
 	weight int
 }
 
 var trainingClusters = []trainingCluster{
-	{members: 3, engine: "store", weight: 8, secure: true},
+	{members: 3, engine: "store", weight: 8, secure: true, hasSlowDisks: true},
 	{members: 3, engine: "store", weight: 3},
 	{members: 1, engine: "store", weight: 4},
 	{members: 1, engine: "redb", weight: 1, proxied: true},
@@ -65,6 +68,9 @@ func (t trainingCluster) run(rounds int) error {
 	opts := harness.Options{Bin: harness.SubjectBin()}
 	// An instrumented server is slow, and must not time out. The small cache gives misses too.
 	flags := []string{"--storage-engine=" + t.engine, "--election-timeout=5000", "--bcrypt-cost=4", "--engine-cache-bytes=8MiB"}
+	if t.hasSlowDisks {
+		flags = append(flags, "--raft-inline-append=false")
+	}
 	if t.secure {
 		opts.TLS = harness.NewAuthority(dir, "ca").Issue(dir, "root")
 		flags = append(flags, "--backup-url=file://"+dir.TempDir(), "--peer-compress-prefixes=/registry/pods/,/registry/events/")
@@ -115,6 +121,9 @@ func (t trainingCluster) load(root clientv3.Config, rounds int) error {
 	if err := asTrainer(root, func(c *trainer) { c.resource("/registry/nodes/", 1, 8*rounds) }); err != nil {
 		return err
 	}
+	if err := asTrainer(user, func(c *trainer) { c.everyday(rounds) }); err != nil {
+		return err
+	}
 	errs := make([]error, 4)
 	var wg sync.WaitGroup
 	for i, kind := range []string{"pods", "events", "leases", "configmaps"} {
@@ -131,6 +140,8 @@ type trainer struct {
 	*clientv3.Client
 	ctx  context.Context
 	fail context.CancelCauseFunc
+	// pause follows each call.
+	pause time.Duration
 }
 
 func asTrainer(config clientv3.Config, work func(*trainer)) error {
@@ -143,7 +154,7 @@ func asTrainer(config clientv3.Config, work func(*trainer)) error {
 	defer cancel()
 	ctx, fail := context.WithCancelCause(limited)
 	defer fail(nil)
-	work(&trainer{client, ctx, fail})
+	work(&trainer{Client: client, ctx: ctx, fail: fail})
 	return context.Cause(ctx)
 }
 
@@ -151,6 +162,7 @@ func (c *trainer) ok(_ any, err error) bool {
 	if err != nil {
 		c.fail(err)
 	}
+	time.Sleep(c.pause)
 	return err == nil
 }
 
@@ -190,6 +202,30 @@ func (c *trainer) resource(prefix string, clients, rounds int) {
 	watchers.Go(func() { c.follow(prefix, clientv3.WithRev(int64(1+rounds))) })
 	c.follow(prefix, clientv3.WithPrevKV())
 	watchers.Wait()
+}
+
+// everyday paces its calls, so that the server's threads sleep between them, and no event shares a response.
+func (c *trainer) everyday(rounds int) {
+	const prefix, streams = "/registry/endpoints/", 200
+	now, err := c.Get(c.ctx, prefix)
+	if !c.ok(now, err) {
+		return
+	}
+	var watchers sync.WaitGroup
+	for n := range streams {
+		// The client library opens a stream for each set of metadata.
+		own := *c
+		own.ctx = metadata.AppendToOutgoingContext(c.ctx, "stream", fmt.Sprint(n))
+		watchers.Go(func() { own.follow(prefix, clientv3.WithRev(now.Header.Revision+1)) })
+	}
+	c.pause = 20 * time.Millisecond
+	for round := range 2 * rounds {
+		c.ok(c.Put(c.ctx, prefix+"service", strings.Repeat("address,", 8<<(round%5))))
+	}
+	c.ok(c.Put(c.ctx, prefix, "end"))
+	watchers.Wait()
+	c.pause = 2 * time.Millisecond
+	c.resource("/registry/services/", 1, 2*rounds)
 }
 
 // list reads a prefix whole, in a page, and as a stream. The pods are enough to be sent while they are read.
