@@ -2,7 +2,7 @@ package main
 
 import "slices"
 
-// exception is a fault under which rusd stops on purpose. docs/reference/deliberate-stops.md has the same list.
+// exception is a fault under which rusd stops on purpose. docs/reference/stops.md has the same list.
 type exception struct {
 	fault, prevents string
 	// covers is nil if no schedule can inject the fault.
@@ -22,111 +22,111 @@ const (
 
 var exceptions = []exception{
 	{
-		fault:    "The quorum needs a restarted member that its peers cannot dial.",
-		prevents: "The caller could be a copy. The copy and the original could join two quorums, and the writes of one would be lost.",
+		fault:    "The quorum needs a member that has restarted, and its peers cannot dial that member.",
+		prevents: "The process could be a copy of the member. The copy and the original could then join two different quorums, and the writes of one quorum would be lost.",
 		covers:   quorumNeedsUndialable,
 	},
 	{
-		fault:    "The quorum needs a member whose free space is below its reserve.",
-		prevents: "Only writes that add data are refused. They would fill the disk and end the quorum. A recovery without a quorum can lose acknowledged writes.",
+		fault:    "The quorum needs a member whose free disk space is below its reserve. Writes that add data are refused.",
+		prevents: "Those writes would fill the disk and end the quorum. A recovery without a quorum can lose acknowledged writes.",
 		covers:   quorumNeedsReserve,
 	},
 	{
-		fault:    "A member starts while its free space is below its reserve.",
-		prevents: "It serves only after it has caught up, and that would use the reserve. If the quorum then needed it, it could not append even deletes. A recovery without a quorum can lose acknowledged writes.",
+		fault:    "A member starts while its free disk space is below its reserve, and does not serve.",
+		prevents: "Catching up would use the reserve. If the quorum then needed this member, it could not even store deletes, and the quorum would end.",
 		covers:   startsBelowReserve,
 	},
 	{
-		fault:      "A member's free space is below its reserve, and the quorum without it is slow.",
-		prevents:   "Writes wait for the slow member. Otherwise they would use up the reserve, and a loss of the slow member would end the quorum. A recovery without a quorum can lose acknowledged writes.",
+		fault:      "A member's free disk space is below its reserve, and the quorum without it includes a slow member. Writes wait for the slow member.",
+		prevents:   "The writes would otherwise use up the reserve. A loss of the slow member would then end the quorum.",
 		covers:     reserveLeavesSlowQuorum,
 		onlyDelays: true,
 	},
 	{
-		fault:      "A member restarts while a peer is silent.",
-		prevents:   "It waits 2 s for that peer, which may have been forced to form a new cluster. The old cluster could acknowledge writes that the new one never gets.",
+		fault:      "A member restarts while a peer does not respond. The member waits 2 s for that peer.",
+		prevents:   "The peer may have been forced to form a new cluster. The old cluster could then acknowledge writes that the new one never gets.",
 		covers:     restartsBesideSilence,
 		onlyDelays: true,
 	},
 	{
-		fault:    "A member that its peers cannot dial restarts beside etcd.",
-		prevents: "Those members would keep counting the original beside an admitted copy.",
+		fault:    "A member that its peers cannot dial restarts in a cluster with etcd members.",
+		prevents: "The process could be a copy. etcd cannot tell a copy from the original, and would count both.",
 	},
 	{
-		fault:    "A member starts from an emptied or outdated data directory.",
+		fault:    "A member starts with an empty or outdated data directory.",
 		prevents: "Its vote could elect a leader that lacks acknowledged writes.",
 	},
 	{
-		fault:    "The quorum needs a member whose files are a copy, and another voter is down. So two copies of three wait for the third.",
+		fault:    "The quorum needs a member whose files are a copy, and another voter is down. For example, two of three members are copies, and wait for the third.",
 		prevents: "The copy's vote could elect a leader that lacks writes which only the absent voter still has.",
 	},
 	{
-		fault:    "Two members have committed different entries.",
-		prevents: "One history would overwrite the only copy of the other's writes.",
+		fault:    "Two members have committed different entries at the same position of the log.",
+		prevents: "One member would overwrite the only copy of the other's writes.",
 	},
 	{
 		fault:    "A member of the old cluster reaches a member that was forced to form a new one.",
 		prevents: "The old cluster could acknowledge writes that the new one never gets.",
 	},
 	{
-		fault:    "A member starts, and finds at a peer's URL a new cluster that was restored from its own.",
+		fault:    "A member starts, and finds that a peer was restored into a new cluster.",
 		prevents: "The old cluster could acknowledge writes that the new one never gets.",
 	},
 	{
-		fault:    "Within an hour of its bootstrap, a single member is called by a cluster that knows it with other data.",
-		prevents: "It has started without its volume. It would serve empty, and acknowledge writes that the cluster never gets.",
+		fault:    "A single member has bootstrapped within the last hour, and other members connect that know it with other data.",
+		prevents: "The member has started without its volume. It would serve an empty store, and acknowledge writes that the real cluster never gets.",
 	},
 	{
-		fault:    "A running member's files are deleted, moved or replaced. This includes a sole voter, and a member beside etcd.",
-		prevents: "A restart would lose each further write.",
+		fault:    "A running member's files are deleted, moved or replaced. The member stops writing, even if it is the only voter or its peers run etcd.",
+		prevents: "The next restart would lose every further write.",
 	},
 	{
-		fault:    "A running member's files are overwritten in place, or its log has lost its synced end.",
-		prevents: "It would serve without acknowledged writes.",
+		fault:    "A running member's files are overwritten in place, or its log lacks records that had been synced.",
+		prevents: "The member would serve without writes that it has acknowledged.",
 	},
 	{
-		fault:    "An empty member finds its old cluster, its archive or its data nearby, or cannot read its archive.",
-		prevents: "It would serve empty, and acknowledge writes that the cluster never gets.",
+		fault:    "An empty member finds its old cluster, a backup in its archive, or data in a neighboring directory. Or it cannot read its archive.",
+		prevents: "The member would serve an empty store, and acknowledge writes that the real cluster never gets.",
 	},
 	{
-		fault:    "Members were restored from different data or with different flags, or an old member still runs with a leader or with the same cluster ID.",
-		prevents: "They would hold different keys, or form separate clusters.",
+		fault:    "Members were restored from different data or with different flags. Or a member of the old cluster still runs, and has a leader or the same cluster ID.",
+		prevents: "The members would hold different keys, or form separate clusters.",
 	},
 	{
-		fault:    "A cluster starts while a cluster that was restored from its archive uploads there.",
-		prevents: "Both would acknowledge writes.",
+		fault:    "An old cluster starts, and a cluster that was restored from its archive already uploads there.",
+		prevents: "Both clusters would acknowledge writes.",
 	},
 	{
-		fault:    "No member serves yet, and the backup archive does not respond.",
-		prevents: "The start waits for up to 5 s, because the archive may show such a successor.",
+		fault:    "No member serves yet, and the backup archive does not respond. The start waits for up to 5 s.",
+		prevents: "The archive may show that a restored cluster has replaced this one.",
 	},
 	{
 		fault:    "A restore has failed, and the member is started.",
-		prevents: "It would serve empty.",
+		prevents: "The member would serve an empty store.",
 	},
 	{
-		fault:    "A snapshot is requested from a member that reaches no quorum.",
-		prevents: "Its peers may have a quorum, so a restore could lack acknowledged writes.",
+		fault:    "A client requests a snapshot from a member that reaches no quorum.",
+		prevents: "The other members may have a quorum, so the snapshot could lack acknowledged writes.",
 	},
 	{
-		fault:    "A source of a restore shows that it lacks writes.",
-		prevents: "The restore would drop them.",
+		fault:    "The source of a restore shows that it lacks writes.",
+		prevents: "The restore would drop those writes.",
 	},
 	{
-		fault:    "Another program would delete the data directory.",
-		prevents: "All data.",
+		fault:    "Another program on the host would delete the new data directory.",
+		prevents: "All data would be lost.",
 	},
 	{
-		fault:    "The endpoints of `grpc-proxy` name different clusters in equal numbers.",
-		prevents: "Writes would be spread over both.",
+		fault:    "The endpoints of `grpc-proxy` belong to different clusters, and no cluster has more of them than every other.",
+		prevents: "The proxy would spread writes over both clusters.",
 	},
 	{
-		fault:    "The quorum needs a member that cannot verify its peers: all that it knows are gone, or they cannot be dialed and have not published their keys.",
-		prevents: "A stranger could pose as its leader.",
+		fault:    "The quorum needs a member that cannot verify its peers. All members that it knows are gone, or they cannot be dialed and have not published their signing keys.",
+		prevents: "A stranger could pose as that member's leader.",
 	},
 	{
-		fault:    "A new store has an unusable `--initial-root-password-file`.",
-		prevents: "It would serve without a login.",
+		fault:    "A new member cannot use its `--initial-root-password-file`.",
+		prevents: "The member would serve without a login.",
 	},
 	{
 		fault:    "A member finds a wrong checksum in its storage.",

@@ -206,8 +206,9 @@ func TestOnlyTheListedFaultsAreExceptions(t *testing.T) {
 
 func TestTheManualListsTheSameExceptions(t *testing.T) {
 	var listed, want []string
-	page := h.Need(os.ReadFile(filepath.Join(h.Root(), "docs/reference/deliberate-stops.md")))(t)
-	_, rows, _ := strings.Cut(string(page), "---|\n")
+	page := h.Need(os.ReadFile(filepath.Join(h.Root(), "docs/reference/stops.md")))(t)
+	_, chapter, _ := strings.Cut(string(page), "\n## Deliberate stops\n")
+	_, rows, _ := strings.Cut(chapter, "---|\n")
 	for row := range strings.Lines(rows) {
 		if cells := strings.Split(row, "|"); len(cells) > 2 {
 			listed = append(listed, strings.TrimSpace(cells[1]), strings.TrimSpace(cells[2]))

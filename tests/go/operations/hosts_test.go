@@ -28,7 +28,7 @@ apt() { [ "$*" = "purge etcd-server" ] && systemctl stop etcd && rm -rf "${ROOT:
 chown() { test -e "${@: -1}"; }
 `
 
-// hosts runs the steps of docs/guides/runbooks.md. Each host has its own network namespace, /etc and /var/lib. All share the
+// hosts runs the steps of the runbooks. Each host has its own network namespace, /etc and /var/lib. All share the
 // working directory and /mnt. Each step runs in a new shell, so it cannot depend on a variable of another step.
 type hosts struct {
 	t       *testing.T
@@ -48,7 +48,12 @@ type hosts struct {
 func newHosts(t *testing.T) *hosts {
 	s := &hosts{t: t, home: t.TempDir(), network: namespace.NewNetwork(t), netns: map[int]string{}, steps: h.Chapter{}}
 	for _, chapter := range runbookChapters() {
-		maps.Copy(s.steps, chapter)
+		for heading, blocks := range chapter {
+			if s.steps[heading] != nil {
+				t.Fatalf("two runbooks have commands under %q", heading)
+			}
+			s.steps[heading] = blocks
+		}
 	}
 	for name, program := range map[string]string{
 		"etcdctl": h.EtcdctlBin(), "rusdutl": h.RusdutlBin(), "rusdctl": h.RusdctlBin(),

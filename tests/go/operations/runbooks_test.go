@@ -17,43 +17,52 @@ import (
 )
 
 const (
-	runbooks = "guides/runbooks.md"
 	// shellSetup is the chapter whose commands come before each step.
 	shellSetup = "Preparing the shell"
-	// replacing is the chapter whose commands are in docs/guides/replacing.md.
-	replacing = "Replacing a member"
 	// production is the chapter whose commands are in docs/guides/production.md.
 	production = "A complete configuration"
 )
 
+// runbookChapters returns the chapters that have commands. Those of a runbook are named "PAGE: CHAPTER".
 func runbookChapters() map[string]h.Chapter {
-	chapters := h.Chapters(runbooks)
-	chapters[replacing] = h.Chapters("guides/replacing.md")["By hand"]
-	chapters[production] = h.Chapters("guides/production.md")[production]
+	chapters := map[string]h.Chapter{
+		"replacing: By hand": h.Chapters("guides/replacing.md")["By hand"],
+		production:           h.Chapters("guides/production.md")[production],
+	}
+	for _, page := range []string{
+		"runbooks", "bootstrap", "new-address", "rotating-the-ca", "quorum-loss", "full-quota", "upgrading",
+		"snapshots", "restore",
+	} {
+		for title, chapter := range h.Chapters("guides/" + page + ".md") {
+			if len(chapter) > 0 {
+				chapters[page+": "+title] = chapter
+			}
+		}
+	}
 	return chapters
 }
 
-// tasks follow the chapters of docs/guides/runbooks.md. Those in one list run in order, on one cluster.
+// tasks follow the pages that docs/guides/runbooks.md lists. Those in one list run in order, on one cluster.
 // Each begins with the one value "first" under /app/.
 var tasks = map[string][]struct {
 	chapter string
 	follow  func(*hosts)
 }{
 	"members": {
-		{"Upgrading rusd", (*hosts).upgrade},
-		{"Bootstrapping a cluster with TLS", (*hosts).requireCertificates},
-		{"Recovering from a full quota", (*hosts).fillQuota},
-		{replacing, (*hosts).replaceMember},
+		{"upgrading: Steps", (*hosts).upgrade},
+		{"bootstrap: Steps", (*hosts).requireCertificates},
+		{"full-quota: Steps", (*hosts).fillQuota},
+		{"replacing: By hand", (*hosts).replaceMember},
 	},
 	"production": {
 		{production, (*hosts).checkProduction},
-		{"Rotating the CA", (*hosts).rotateCA},
-		{"Moving a member to a new address", (*hosts).moveMember},
+		{"rotating-the-ca: Steps", (*hosts).rotateCA},
+		{"new-address: Steps", (*hosts).moveMember},
 	},
 	"recovery": {
-		{"Backing up and restoring with snapshots", (*hosts).restoreSnapshot},
-		{"Continuous backup and point-in-time restore", (*hosts).restorePointInTime},
-		{"Recovering from quorum loss", (*hosts).loseQuorum},
+		{"snapshots: Backing up and restoring with snapshots", (*hosts).restoreSnapshot},
+		{"restore: Continuous backup and point-in-time restore", (*hosts).restorePointInTime},
+		{"quorum-loss: Steps", (*hosts).loseQuorum},
 	},
 }
 
@@ -62,9 +71,12 @@ func TestRunbooks(t *testing.T) {
 	t.Parallel()
 	chapters := runbookChapters()
 	untested := maps.Clone(chapters)
-	delete(untested, shellSetup)
+	delete(untested, "runbooks: "+shellSetup)
 	for name, list := range tasks {
 		for _, task := range list {
+			if len(chapters[task.chapter]) == 0 {
+				t.Errorf("the manual has no commands in the chapter %q", task.chapter)
+			}
 			delete(untested, task.chapter)
 		}
 		t.Run(name, func(t *testing.T) {
@@ -283,6 +295,7 @@ func (s *hosts) putAndArchive(key, value string) string {
 
 func (s *hosts) upgrade() {
 	s.follow("Save a snapshot", 1)
+	contains(s.t, s.follow("Save the data before the upgrade", 1), "Snapshot saved at before-upgrade.db")
 	s.set("PACKAGE", h.SubjectBin())
 	for n := 1; n <= 3; n++ {
 		s.follow("Upgrade one member", n)
@@ -292,6 +305,7 @@ func (s *hosts) upgrade() {
 		}
 	}
 	s.expect("first m1 m2 m3", 1, 2, 3)
+	contains(s.t, s.follow("Check the versions", 1), " on m1, m2, m3.", "Blockers: 0.")
 	if lastRelease := os.Getenv("RUSD_TEST_LAST_RELEASE"); lastRelease != "" {
 		for _, program := range []string{lastRelease, h.SubjectBin()} {
 			s.set("PACKAGE", program)

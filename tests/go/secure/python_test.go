@@ -55,8 +55,7 @@ func python(t *testing.T, dir, want string, args ...string) {
 
 func TestPythonAcceptsTheCertificatesOfTheManual(t *testing.T) {
 	rusd(t)
-	runbooks := h.Chapters("guides/runbooks.md")
-	first, rotation := runbooks["Bootstrapping a cluster with TLS"], runbooks["Rotating the CA"]
+	first, rotation := h.Chapters("guides/bootstrap.md")["Steps"], h.Chapters("guides/rotating-the-ca.md")["Steps"]
 	member := "NAME=member HOST=127.0.0.1\n" + first["Issue a member certificate"][0]
 	bootstrap := first["Create the CA"][0] + "\n" + member
 	guide := strings.TrimPrefix(strings.Split(string(h.Must(os.ReadFile(h.Root()+"/docs/guides/tls.md"))), "```")[1], "sh")
