@@ -21,9 +21,9 @@ pub fn command() -> Command {
     let now = Command::new("now")
         .about("Uploads a base snapshot, and waits until all acknowledged writes are restorable")
         .args([
-            switch("take-over", "Make this cluster's data the archive's newest line; other lines stay restorable"),
+            switch("take-over", "Make restores use this cluster's data; other timelines stay restorable"),
             switch("end-encryption", "Continue an encrypted archive in plain text"),
-            switch("prove", "Then have the member restore the archive, and compare the result with its own data"),
+            switch("prove", "Then have the member run a test restore, and compare the result with its own data"),
             Arg::new("timeout").long("timeout").value_name("DURATION").default_value("1h")
                 .value_parser(crate::cli::duration).help("How long to wait"),
         ]);
@@ -55,7 +55,7 @@ fn lacks_command(member: &Connection) -> String {
 
 fn progress(response: &BackupNowResponse) -> String {
     match (response.failure.as_str(), response.uploading) {
-        ("", _) if response.proving => "restoring the archive for the proof".to_owned(),
+        ("", _) if response.proving => "running the test restore".to_owned(),
         ("", true) => "uploading a base snapshot".to_owned(),
         ("", false) => "waiting until the member may upload to the archive".to_owned(),
         (failure, _) => format!("retrying: {}", text::printable(failure)),
@@ -119,7 +119,8 @@ pub async fn run(args: &ArgMatches) -> Result<String> {
         };
         if response.done && request.prove && !response.proved {
             return Err(format!(
-                "the backup is complete, but {} cannot prove it on request: ask a member that runs rusd 2.1 or later",
+                "the backup is complete, but {} cannot run a test restore on request: ask a member that runs rusd \
+                 2.1 or later",
                 member.url
             ));
         }

@@ -45,7 +45,7 @@ struct Report {
 fn how_to_repeat(restored: &Restored) -> String {
     let (revision, timeline) = (restored.point.revision, restored.claim.timeline);
     format!(
-        "To repeat the command for the same point, give --to-revision {revision} --timeline {timeline} and no time"
+        "To repeat the command for the same state, give --to-revision {revision} --timeline {timeline} and no time"
     )
 }
 

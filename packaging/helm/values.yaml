@@ -85,7 +85,7 @@ backup:
   retention: 168h
   # Encrypt to these age public keys.
   recipients: []
-  # A Secret whose key "identity" is the age private key, for restores and proofs.
+  # A Secret whose key "identity" is the age private key, for restores and test restores.
   identitySecret: ""
   # Restore from the backup if all volumes are empty.
   restoreIfEmpty: false

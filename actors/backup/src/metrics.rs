@@ -50,11 +50,11 @@ static TRUST: LazyLock<Trust> = LazyLock::new(|| Trust {
     ),
     forks: gauge(
         "rusd_backup_forks",
-        "The number of lines of history in the archive beside this cluster's.",
+        "The number of timelines in the archive that have forked from this cluster's.",
     ),
     other_line: gauges(
         "rusd_backup_other_line_in_use",
-        "For one other line of the archive: 1 while another cluster uploads to it, and otherwise 0.",
+        "For one forked timeline: 1 while another cluster uploads to it, and otherwise 0.",
         &["timeline", "cluster_id"],
     ),
     encrypted: gauge(
@@ -79,26 +79,26 @@ static TRUST: LazyLock<Trust> = LazyLock::new(|| Trust {
     ),
     check_time: float_gauge(
         "rusd_backup_checksums_timestamp_seconds",
-        "When a proof could only verify the checksums of the newest point's objects; 0 if that never happened.",
+        "When a member last verified only checksums, in place of a test restore; 0 if that never happened.",
     ),
     unproven: float_gauge(
         "rusd_backup_unproven_seconds",
-        "Time since a proof of either kind succeeded, or since the start of the newest timeline.",
+        "Time since a test restore or a check of the checksums succeeded, or since the start of the newest timeline.",
     ),
     proof_failed: gauge(
         "rusd_backup_proof_failed",
-        "1 if a proof on this member has failed since the last one that succeeded.",
+        "1 if a test restore on this member has failed since the last one that succeeded.",
     ),
 });
 
 static METRICS: LazyLock<Metrics> = LazyLock::new(|| Metrics {
     age: float_gauge(
         "rusd_backup_age_seconds",
-        "Age of the newest restorable point that this member knows of; the time since its start if there is none.",
+        "Age of the newest restorable state that this member knows of; the time since its start if there is none.",
     ),
     newest: float_gauge(
         "rusd_backup_newest_point_timestamp_seconds",
-        "Time of the newest restorable point that this member knows of; 0 if there is none.",
+        "Time of the newest restorable state that this member knows of; 0 if there is none.",
     ),
     interval: float_gauge(
         "rusd_backup_interval_seconds",

@@ -404,7 +404,7 @@ impl<'a> Archive<'a> {
                 Some(Base { point, .. }) => error.and(format!(
                     "Move it out of the archive to replay from the earlier base snapshot, {point}"
                 )),
-                None => error.and("The timeline has no good point before it"),
+                None => error.and("The timeline has no restorable state before it"),
             }
         })
     }
@@ -433,7 +433,7 @@ impl<'a> Archive<'a> {
                 relists + 1
             };
             if error.kind != Kind::Missing || relists > RELISTS_MAX {
-                return Err(error.and(format!("The last good point is {}", replay.good)));
+                return Err(error.and(format!("The last restorable state is {}", replay.good)));
             }
             self.list_again()?;
             self.list_log((replay.claim.timeline, replay.index()), goal.1)?;

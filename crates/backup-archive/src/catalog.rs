@@ -111,8 +111,8 @@ impl Timeline {
         };
         let (first, last, name) = (end.index + 1, next.after, next.name());
         let text = format!(
-            "the object with the log entries {first} to {last} is missing before {name}. The last good point before \
-             it is {end}"
+            "the object with the log entries {first} to {last} is missing before {name}. The last restorable state \
+             before it is {end}"
         );
         Err(ArchiveError::new(Kind::Damaged, text))
     }
@@ -263,7 +263,7 @@ impl Catalog {
 
     fn outside(&self, target: Target, windows: &[Window]) -> ArchiveError {
         let wanted = match target {
-            Target::Newest => "the newest point".to_owned(),
+            Target::Newest => "the newest state".to_owned(),
             Target::Time(time_ms) => time::show(time_ms),
             Target::Revision(revision) => format!("revision {revision}"),
         };
@@ -272,10 +272,15 @@ impl Catalog {
         let before = windows.iter().rfind(|window| window.ends_before(target));
         match (before, windows.first()) {
             (Some(window), _) => match self.timeline(window.timeline).check_end(window) {
-                Ok(()) => error.and(format!("The last good point before it is {}", window.end)),
+                Ok(()) => error.and(format!(
+                    "The last restorable state before it is {}",
+                    window.end
+                )),
                 Err(hole) => ArchiveError::new(Kind::Damaged, format!("{error}: {hole}")),
             },
-            (None, Some(first)) => error.and(format!("The oldest point is {}", first.start)),
+            (None, Some(first)) => {
+                error.and(format!("The oldest restorable state is {}", first.start))
+            }
             (None, None) => error.and("The archive has no base snapshot"),
         }
     }
@@ -286,7 +291,7 @@ pub(crate) fn no_base(timeline: u32, earlier: Option<&Window>) -> ArchiveError {
     let error = ArchiveError::new(Kind::Damaged, text);
     match earlier {
         Some(Window { timeline, end, .. }) => error.and(format!(
-            "The last good point is {end}: restore it with `rusdutl backup restore --timeline {timeline}`"
+            "The last restorable state is {end}: restore it with `rusdutl backup restore --timeline {timeline}`"
         )),
         None => error,
     }

@@ -243,7 +243,7 @@ impl Inventory {
             return Ok(());
         };
         let text = format!(
-            "the newest objects are missing: {} tells of a later object. The last good point is {}: to \
+            "the newest objects are missing: {} tells of a later object. The last restorable state is {}: to \
              restore that, give --to-revision",
             note.name(),
             last.end

@@ -317,8 +317,8 @@ impl Lines {
             .map(|it| self.describe(catalog, *it))
             .collect();
         let text = format!(
-            "the archive has forked, and no line has all writes: {}. A member's metric rusd_backup_timeline shows its \
-             own. Choose one with --timeline",
+            "the archive has forked, and no timeline has all writes: {}. A member's metric rusd_backup_timeline \
+             shows its own. Choose one with --timeline",
             listed.join("; ")
         );
         Err(ArchiveError::new(Kind::Target, text))

@@ -113,7 +113,7 @@ groups:
         annotations:
           summary: The continuous backup is behind.
           description: >-
-            The newest restorable point of "{{ $labels.job }}" is
+            The newest restorable state of "{{ $labels.job }}" is
             {{ if gt $value 1e9 }}unknown{{ else }}{{ $value | humanizeDuration }} old{{ end }}.
           runbook_url: docs/reference/backup.md#alerts
       - alert: rusdBackupFailing
@@ -131,7 +131,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The archive of the continuous backup has two lines of history.
+          summary: The archive of the continuous backup has forked.
           description: 'A restore of "{{ $labels.job }}" needs --timeline. `rusdctl doctor` has the remedy.'
           runbook_url: docs/guides/backup.md#forks
       - alert: rusdBackupUnproven
@@ -143,9 +143,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The proof that the backup restores has failed, or is overdue.
-          description: '`rusdctl doctor` shows when the last proof of "{{ $labels.job }}" succeeded.'
-          runbook_url: docs/guides/backup.md#proofs
+          summary: The test restore of the backup has failed, or is overdue.
+          description: '`rusdctl doctor` shows when the last test restore of "{{ $labels.job }}" succeeded.'
+          runbook_url: docs/guides/backup.md#test-restores
       - alert: rusdBackupOnlyChecksums
         expr: max by (job) (rusd_backup_checksums_timestamp_seconds) > max by (job) (rusd_backup_proof_timestamp_seconds)
         labels:
@@ -153,7 +153,7 @@ groups:
         annotations:
           summary: Only the checksums of the backup could be verified. No restore was tried.
           description: 'No member of "{{ $labels.job }}" had the private key, the disk space and the memory for a restore.'
-          runbook_url: docs/guides/backup.md#proofs
+          runbook_url: docs/guides/backup.md#test-restores
       - alert: rusdBackupAtRisk
         expr: rusd_backup_restore_obstacle > 0 or rusd_backup_clock_in_doubt > 0
         for: 10m
@@ -203,7 +203,7 @@ groups:
         annotations:
           summary: The NOSPACE alarm is raised.
           description: '"{{ $labels.job }}" rejects writes that add data, until the alarm is disarmed.'
-          runbook_url: docs/guides/runbooks.md#recovering-from-a-full-quota
+          runbook_url: docs/guides/full-quota.md
       - alert: rusdCorruptAlarm
         expr: max by (job) (etcd_debugging_server_alarms{alarm_type="CORRUPT"}) > 0
         labels:
@@ -220,7 +220,7 @@ groups:
         annotations:
           summary: The database is near its quota.
           description: '"{{ $labels.job }}" uses {{ $value | humanizePercentage }} of its quota.'
-          runbook_url: docs/guides/runbooks.md#recovering-from-a-full-quota
+          runbook_url: docs/guides/full-quota.md
       - alert: rusdHistoryNotCompacted
         # The revisions survive a restart, and the time of the last compaction does not.
         # Only revisions that are a day old count, so a burst on an idle cluster has time to be compacted.
@@ -238,7 +238,7 @@ groups:
         annotations:
           summary: History grows, and was not compacted for a day.
           description: '"{{ $labels.job }}" keeps {{ $value | humanize }} revisions that are over a day old.'
-          runbook_url: docs/guides/runbooks.md#compact-the-history
+          runbook_url: docs/guides/full-quota.md#compact-the-history
       - alert: rusdDiskShort
         expr: rusd_disk_short > 0
         for: 5m

@@ -51,7 +51,7 @@ fn replaying(name: &'static str, about: &'static str) -> Command {
 fn with_target(command: Command) -> Command {
     let time = flag(
         "to-time",
-        "The time, in RFC 3339 or relative like -10m [default: the newest point]",
+        "The time, in RFC 3339 or relative like -10m [default: the newest state]",
     );
     let revision = flag("to-revision", "The revision").value_parser(value_parser!(i64).range(1..));
     let group = ArgGroup::new("target").args(["to-time", "to-revision"]);
@@ -85,16 +85,16 @@ pub fn command() -> Command {
         .subcommands([
             with_target(replaying(
                 "restore",
-                "Creates a data directory or a snapshot of any restorable point",
+                "Creates a data directory or a snapshot with the data of a time or a revision",
             ))
             .args(directory_flags)
             .args([output, skip]),
             Command::new("list")
-                .about("Prints the restorable windows and the gaps between them")
+                .about("Prints the times that can be restored, and the gaps between them")
                 .arg(url()),
             replaying(
                 "verify",
-                "Replays every window and compares it with the hashes that the cluster recorded",
+                "Replays the whole archive and compares it with the hashes that the cluster recorded",
             ),
             with_key(with_target(replaying(
                 "get",
@@ -118,12 +118,15 @@ pub fn command() -> Command {
 fn remove_command() -> Command {
     let timeline = flag("timeline", "The timeline; `backup list` shows the numbers");
     Command::new("remove")
-        .about("Deletes the writes of a timeline that no later timeline has, as after a fork or a takeover")
+        .about("Deletes the writes of a timeline that no later timeline has, as after a fork")
         .args([
             url(),
             identity_flag(),
             timeline.value_parser(value_parser!(u32)).required(true),
-            switch("yes", "Delete; without this flag, the command only shows what would go"),
+            switch(
+                "yes",
+                "Delete; without this flag, the command only shows what would go",
+            ),
         ])
 }
 
@@ -470,7 +473,7 @@ fn get_manifests(args: Args<'_>, store: &Store) -> Result {
         })?;
         written?;
         match (count, refused) {
-            (0, _) => Err("no such key at that point: `rusdutl backup history` shows when it existed".into()),
+            (0, _) => Err("the key did not exist then: `rusdutl backup history` shows when it existed".into()),
             (_, 0) => Ok(()),
             _ => Err(format!(
                 "{refused} of {count} keys were not printed: use -w json for their stored bytes, or `rusdctl undelete` \

@@ -60,7 +60,7 @@ fn pipe_line(change: &KeyChange) -> String {
 
 /// The widths are fixed, because each row is printed when the replay reaches it.
 fn row([timeline, revision, time, user, kind, key, value]: [&str; 7]) -> String {
-    format!("{timeline:<8}  {revision:<8}  {time:<24}  {user:<10}  {kind:<6}  {key:<20}  {value}")
+    format!("{timeline:<8}  {revision:<14}  {time:<24}  {user:<10}  {kind:<6}  {key:<20}  {value}")
 }
 
 fn terminal_line(change: &KeyChange) -> String {

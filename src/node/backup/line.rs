@@ -113,8 +113,8 @@ pub(super) fn choose(config: &Config, archive: &mut Archive<'_>) -> Result<u32> 
             .map(|it| archive.lines().describe(archive.outline(), *it)),
     );
     Err(format!(
-        "the archive has forked, and {} of its lines have this cluster's members: {}. Restore one with `rusdutl backup \
-         restore --timeline`, or remove the others with `rusdutl backup remove`",
+        "the archive has forked, and {} of its timelines have this cluster's members: {}. Restore one with `rusdutl \
+         backup restore --timeline`, or remove the others with `rusdutl backup remove`",
         own.len(),
         lines.join("; ")
     )

@@ -83,7 +83,7 @@ pub(in crate::node) fn list(config: &Config) -> Result<Listing> {
         if archive.is_empty()? {
             return Ok(Listing::Empty);
         }
-        let no_point = "it has no restorable point: run `rusdutl backup verify URL`";
+        let no_point = "it has no restorable state: run `rusdutl backup verify URL`";
         archive.outline().windows().pop().ok_or(no_point)?;
         std::fs::create_dir_all(&config.member.data_dir)?;
         let timeline = line::choose(config, archive)?;
@@ -232,7 +232,7 @@ fn restore(
 ) -> Result<()> {
     info!(
         url = url(config),
-        "restoring the newest point of the archive"
+        "restoring the newest state of the archive"
     );
     let engine = named_engine(config.storage.engine).unwrap_or(EngineKind::FOR_NEW_DATA);
     let (path, wal_dir) = (&config.member.data_dir, config.member.wal_dir.as_deref());

@@ -141,7 +141,7 @@ func TestUndeleteWritesBackWhatItHasShown(t *testing.T) {
 	before = "-24h"
 	undelete(2, "", nil, "outside the restorable windows")
 
-	m.awaitFinding(t, "The newest restorable point is")
+	m.awaitFinding(t, "The newest restorable state is")
 	response := h.Need(http.Get(m.ClientURL + "/metrics"))(t)
 	defer response.Body.Close()
 	scrape := string(h.Need(io.ReadAll(response.Body))(t))

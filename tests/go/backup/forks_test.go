@@ -53,7 +53,7 @@ func TestBothSidesReportAForkUntilOneLineIsRemoved(t *testing.T) {
 	equal(t, "the shared key", archived(t, url, "k", "--timeline=1"), "k\nshared\n")
 	equal(t, "the newest key", archived(t, url, "k"), "k\nproduction\n")
 	run(t, rusd.tool, "backup", "verify", url)
-	production.awaitFinding(t, "The newest restorable point is")
+	production.awaitFinding(t, "The newest restorable state is")
 }
 
 func TestALostArchiveIsReplacedOnlyByCommandOrAtAnotherURL(t *testing.T) {

@@ -78,7 +78,7 @@ func TestAProofSaysWhatItHasVerified(t *testing.T) {
 		} else {
 			m.backUp(t, 0, "A restore matches", "--prove")
 		}
-		equal(t, "a failed proof", strings.Contains(m.LogTail(10_000), "the proof of the backup failed"), false)
+		equal(t, "a failed proof", strings.Contains(m.LogTail(10_000), "the test restore failed"), false)
 		m.Close()
 	}
 }

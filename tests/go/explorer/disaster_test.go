@@ -7,7 +7,7 @@ import (
 	h "rusd/tests/harness"
 )
 
-var lastGoodPoint = regexp.MustCompile(`last good point before it is revision (\d+)`)
+var lastGoodPoint = regexp.MustCompile(`last restorable state before it is revision (\d+)`)
 
 // loseAll destroys every disk, and brings the cluster back from its backup. In the variant "restart", the members first
 // start with their usual flags, as under a supervisor. Faults of the store last through that start.

@@ -100,8 +100,8 @@ impl Core {
         if self.overview.forks > forks {
             warn!(
                 own_timeline = head.timeline,
-                "the backup archive has forked: another line has writes that this cluster lacks, or another cluster \
-                 uses the archive. A restore needs --timeline; `rusdutl backup list` shows the lines"
+                "the backup archive has forked: another timeline has writes that this cluster lacks, or another \
+                 cluster uses the archive. A restore needs --timeline; `rusdutl backup list` shows the timelines"
             );
         }
         self.check_encryption();
@@ -271,7 +271,7 @@ impl Core {
         match previous.map(|head| head.tip.point) {
             Some(_) if is_shortened => info!(timeline, %start, "started a backup timeline"),
             None if self.overview.had_archive => {
-                warn!(timeline, %start, "started a new backup archive: it lacks the points of the former one");
+                warn!(timeline, %start, "started a new backup archive: it cannot restore the times before its start");
             }
             None => info!(timeline, %start, "started a backup timeline"),
             Some(previous_end) if previous_end.time_ms > start.time_ms => warn!(
@@ -350,12 +350,12 @@ fn refusal(head: &Head, relation: Relation, advises: bool) -> ArchiveError {
     );
     let text = match advises {
         true => format!(
-            "this cluster has no backup: it cannot show that it has {newest}. If its data is right, give it a \
+            "this cluster has no backup, because it may lack {newest}. If its data is right, give it a \
              --backup-url of its own, or run `rusdctl backup now --take-over`, which deletes nothing. If it has lost \
              its data, stop it and run `rusdutl backup restore`, which lacks the writes since"
         ),
         false => format!(
-            "this member uploads nothing: it cannot show that it has {newest}. Run `rusdctl doctor`"
+            "this member uploads nothing, because it may lack {newest}. Run `rusdctl doctor`"
         ),
     };
     ArchiveError::new(Kind::Foreign, text)

@@ -140,7 +140,7 @@ impl Core {
         let next = match result {
             Ok(Proved::ByAnother) => Ordered::Waiting,
             Ok(Proved::Replayed { took_ms }) => {
-                info!(took_ms, "proved the backup: a restore matches this member");
+                info!(took_ms, "a test restore proved the backup");
                 Ordered::Passed(self.now_ms)
             }
             Ok(Proved::Checksums { reason }) => {
@@ -150,10 +150,10 @@ impl Core {
                 ))
             }
             Err(error) => {
-                warn!(%error, "the proof of the backup failed");
+                warn!(%error, "the test restore failed");
                 self.proofs.failed_ms = Some(self.time_ms());
                 Ordered::Failed(format!(
-                    "the proof of the backup failed: {error}. Repeat the command, which uploads a new base snapshot"
+                    "the test restore failed: {error}. Repeat the command, which uploads a new base snapshot"
                 ))
             }
         };

@@ -30,7 +30,8 @@ impl Core {
             return Standing::Refused(text.to_owned());
         }
         if order.proves && self.options.recipients != 0 && !self.options.has_identity {
-            let text = "this member cannot decrypt the archive for a proof: ask a member that has --backup-identity";
+            let text =
+                "a test restore needs the private key: ask a member that has --backup-identity";
             return Standing::Refused(text.to_owned());
         }
         let ticket = match order.ticket {

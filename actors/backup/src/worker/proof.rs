@@ -106,7 +106,7 @@ impl Worker<'_> {
             let pieces = Piece::of_newest(&inventory, number);
             let is_whole = inventory.trusted().timeline(number).is_restorable();
             if !is_whole || !matches!(pieces.first(), Some(Piece::Base(..))) {
-                let text = "the newest point lacks an object, or the checksum of its base snapshot";
+                let text = "the newest state lacks an object, or the checksum of its base snapshot";
                 return Err(ArchiveError::new(Kind::Missing, text));
             }
             let before = through;

@@ -85,7 +85,7 @@ fn every_altered_or_truncated_object_is_named() {
                 let text = refusal(&store, identity.as_ref().map(keys).unwrap_or_default());
                 assert!(
                     text.contains(&name)
-                        && ["good point", "header is damaged"]
+                        && ["restorable state", "header is damaged"]
                             .iter()
                             .any(|it| text.contains(it)),
                     "{at} {is_cut}: {text}"
@@ -226,7 +226,7 @@ fn swapped_renamed_and_foreign_objects_are_refused() {
             .unwrap()
             .text;
         assert!(
-            text.contains("outside the restorable windows") && text.contains("point"),
+            text.contains("outside the restorable windows") && text.contains("restorable state"),
             "{text}"
         );
     }

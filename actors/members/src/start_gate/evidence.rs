@@ -163,7 +163,7 @@ impl fmt::Display for Evidence {
             Self::Backup(own) => format!(
                 "--data-dir is {own}, which has no data, but the archive of --backup-url has a backup. Mount the \
                  volume, correct --data-dir or run `rusdutl backup restore`, and restart this member. With \
-                 --restore-if-empty, a single member or all members of --auto-membership restore its newest point \
+                 --restore-if-empty, a single member or all members of --auto-membership restore its newest state \
                  themselves. To start empty, set a new --backup-url"
             ),
             Self::ArchiveUnreadable(error) => format!(

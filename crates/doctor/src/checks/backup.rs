@@ -34,10 +34,10 @@ fn explain(reason: &str) -> (&'static str, &'static str) {
         "damaged" => (
             "an object of the archive is damaged or lost",
             "Run `rusdctl backup now`, which uploads a new base snapshot. `rusdutl backup verify URL` shows which \
-             earlier points are lost.",
+             earlier times can no longer be restored.",
         ),
         "foreign" => (
-            "it cannot show that it has the archive's newest write, so this cluster has no backup",
+            "the archive may have writes that the cluster lacks, so this cluster has no backup",
             "If the cluster's data is right, give it a --backup-url of its own, or run `rusdctl backup now \
              --take-over`, which deletes nothing. If it has lost its data, stop it and run `rusdutl backup restore`.",
         ),
@@ -95,21 +95,21 @@ fn forks(cluster: &Cluster, found: &mut Findings) {
         let (timeline, id) = (it.label("timeline")?, it.label("cluster_id")?);
         Some(format!("timeline {timeline} of cluster {id}"))
     });
-    let name = name.as_deref().unwrap_or("another line of history");
+    let name = name.as_deref().unwrap_or("another timeline");
     let restore = format!("A restore of this cluster needs --timeline {own}.");
     if other.is_some_and(|it| it.value > 0.0) {
         found.add(
             Level::Blocker,
             format!("The backup's archive has forked, and a second cluster uploads to it: {name}. {restore}"),
             "Find out which cluster the clients should use, because both may accept writes. Stop the other one, or \
-             give it a --backup-url of its own. Both lines stay restorable: `rusdutl backup list URL` shows them.",
+             give it a --backup-url of its own. Both timelines stay restorable: `rusdutl backup list URL` shows them.",
         );
     } else {
         found.add(
             Level::Warning,
-            format!("The backup's archive has forked: it has {name} beside this cluster's line. {restore}"),
-            "Find out which cluster wrote the other line: it may have writes that this one lacks. If this cluster's \
-             data is right, run `rusdctl backup now --take-over`, which deletes nothing.",
+            format!("The backup's archive has forked: it has {name} beside this cluster's own. {restore}"),
+            "Find out which cluster wrote the other timeline: it may have writes that this one lacks. If this \
+             cluster's data is right, run `rusdctl backup now --take-over`, which deletes nothing.",
         );
     }
 }
@@ -130,7 +130,7 @@ fn examine(member: &Member, cluster: &Cluster, found: &mut Findings) {
                 "Move --backup-url to another disk or to a bucket, or free space.",
             ),
             "foreign" if cluster.members.iter().any(may_own) => (
-                "it cannot show that it has the archive's newest write, but another member may",
+                "the archive may have writes that this member lacks, but another member may have them",
                 "Check that all members have the same --backup-url and mounts.",
             ),
             reason => explain(reason),
@@ -187,10 +187,10 @@ pub(crate) fn continuous(cluster: &Observed<'_>, found: &mut Findings) {
     let interval = values("rusd_backup_interval_seconds").fold(0.0, f64::max);
     let Some(age) = age(cluster) else {
         let remedy = "Wait for the first base snapshot, and check the members' logs.";
-        let message = "The backup has no restorable point of the current timeline.";
+        let message = "The backup cannot restore the current timeline yet.";
         return found.add(Level::Warning, message, remedy);
     };
-    let message = format!("The newest restorable point is {age:.0} s old.");
+    let message = format!("The newest restorable state is {age:.0} s old.");
     if age > AGE_SECONDS_MAX + 2.0 * interval {
         found.add(
             Level::Warning,
@@ -239,7 +239,7 @@ pub fn proof(cluster: &Observed<'_>, found: &mut Findings) {
     let ago = span(unproven);
     let message = match times(best) {
         (0.0, 0.0) if interval == 0.0 => {
-            "Proofs are turned off, so no restore has been tried.".to_owned()
+            "Test restores are turned off, so no restore has been tried.".to_owned()
         }
         (0.0, 0.0) if !has_age(best) => {
             "It is unknown whether a restore has been tried.".to_owned()
@@ -260,13 +260,16 @@ pub fn proof(cluster: &Observed<'_>, found: &mut Findings) {
     // A member lists the archive after its failure. So a proof that it has not seen yet has come later.
     let has_failed = |it| is_set(it, "rusd_backup_proof_failed") && latest(it) >= latest(best);
     if let Some(member) = members().find(|it| has_failed(*it)) {
-        let message = format!("The last proof failed on {}. {message}", member.name());
+        let message = format!(
+            "The last test restore failed on {}. {message}",
+            member.name()
+        );
         let remedy = format!("{remedy} The member's log has the error.");
         found.add(Level::Warning, message, remedy);
     } else if interval > 0.0 && unproven > 2.0 * interval + AGE_SECONDS_MAX {
         found.add(
             Level::Warning,
-            format!("A proof is overdue. {message}"),
+            format!("A test restore is overdue. {message}"),
             remedy,
         );
     } else if times(best).1 > times(best).0 {

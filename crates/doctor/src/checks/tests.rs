@@ -590,7 +590,7 @@ fn a_member_is_adopted_only_among_supported_patches_that_agree() {
 fn backup_settings_are_compared_between_members() {
     let usual = "age_seconds 1,newest_point_timestamp_seconds 5,url_fingerprint 7,retention_seconds 0";
     for (figures, level, text) in [
-        (usual, Level::Ok, "The newest restorable point"),
+        (usual, Level::Ok, "The newest restorable state"),
         ("other 1", Warning, "--backup-url is missing on m2"),
         ("age_seconds 1,url_fingerprint 8", Warning, "differ in --backup-url"),
         ("age_seconds 1,url_fingerprint 7,retention_seconds 90", Warning, "1m30s on m2"),
@@ -651,7 +651,7 @@ fn a_shared_archive_blocks_and_no_fork_is_told_to_delete_a_backup() {
     for (figure, level, text) in [
         (r#"other_line_in_use{timeline="2",cluster_id="abc"} 1"#, Level::Blocker, "timeline 2 of cluster abc"),
         (r#"other_line_in_use{timeline="2",cluster_id="abc"} 0"#, Warning, "timeline 2 of cluster abc"),
-        ("unknown_to_this_release 1", Warning, "another line of history"),
+        ("unknown_to_this_release 1", Warning, "another timeline"),
     ] {
         let mut cluster = healthy(1);
         for figure in ["age_seconds 1", "newest_point_timestamp_seconds 5", "forks 1", "timeline 1", figure] {
@@ -695,7 +695,7 @@ fn a_backup_is_judged_by_the_member_that_knows_the_newest_point() {
             1,
             "rusd_backup_age_seconds 900",
             Warning,
-            "no restorable point",
+            "cannot restore the current timeline",
         ),
         (
             1,

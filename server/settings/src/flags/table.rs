@@ -306,7 +306,7 @@ pub(super) const TABLE: &[Flag] = sections! {
              gs://BUCKET/PREFIX. Set the same value on all members. Empty: no backup.";
         "backup-interval", Duration, "1s", Works, "Interval between uploads of committed changes, from 10ms to 1h.";
         "backup-retention", Duration, "168h", Works,
-            "How long every point stays restorable. 0: for ever. The longest value among the members applies.";
+            "How far back in time the archive can restore. 0: for ever. The longest value among the members applies.";
         "backup-recipient", List, "", Works, "Encrypt the backup to these age public keys. Empty: no encryption.";
         "restore-if-empty", Bool, "false", Works,
             "Restore a single-member cluster from --backup-url if the data directory is empty. The old process must be \
@@ -315,7 +315,7 @@ pub(super) const TABLE: &[Flag] = sections! {
             "Path to the age private key for --restore-if-empty and --backup-verify-interval. For several files, \
              repeat the flag, or give one path per line.";
         "backup-verify-interval", Duration, "24h", Works,
-            "Interval at which one member restores the newest point and compares it with its own data. 0: never.";
+            "Interval at which one member runs a test restore and compares the result with its own data. 0: never.";
         "enable-console", Bool, "true", Works, "Serve the web console at /ui/ wherever the JSON gateway is served.";
         "readyz-peer-links", Bool, "false", Works,
             "After a start, fail /readyz for up to 60s until the other voters are linked. Always on with \

@@ -79,7 +79,7 @@ function figures({ members, status, findings, backupAge, isChecked }, sample) {
     isChecked && (sample ? [`Keys at ${clock(Number(sample.time_ms))}`, integer(sample.keys)] : ["Keys", unknown()]),
     ["Revision", status ? integer(status.header.revision) : unknown()],
     isChecked && ["Last backup", backup],
-    proof !== undefined && ["Restore test", PROOF_STATES[proof.level]],
+    proof !== undefined && ["Test restore", PROOF_STATES[proof.level]],
   ]);
 }
 
