@@ -99,7 +99,7 @@ func (p *plane) await(count, owned int) (objects map[string]string) {
 // follow runs the command under a heading of the runbook, and answers its question.
 func (p *plane) follow(ctx context.Context, heading, endpoints string, status int, parts ...string) {
 	p.t.Helper()
-	cmd := exec.CommandContext(ctx, "sh", "-c", "exec "+h.Chapters("guides/rollback.md")["A Kubernetes control plane"][heading][0])
+	cmd := exec.CommandContext(ctx, "sh", "-c", "exec "+h.Chapters("guides/rollback.md")["Steps"][heading][0])
 	cmd.Dir, cmd.Stdin = p.dir, strings.NewReader("y\n")
 	cmd.Env = append(append(h.CleanEnv(), p.env...), "ETCDCTL_ENDPOINTS="+endpoints, "ETCDCTL_DIAL_TIMEOUT=1m",
 		"PATH="+filepath.Dir(h.RusdctlBin())+":"+os.Getenv("PATH"))

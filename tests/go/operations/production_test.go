@@ -76,7 +76,7 @@ func (s *hosts) checkProduction() {
 	contains(s.t, s.etcdctl(1, `--user "root:$(<root.password)" get /app/a`), "first")
 	contains(s.t, s.run(1, "curl -fsS http://$HOST:2381/metrics"), "rusd_tls_expiry_timestamp_seconds")
 	contains(s.t, s.run(1, `grep 'starting an etcd server' "$ROOT/log"`), `"auto-compaction-retention":"1h`)
-	s.follow("Verify the archive", 1)
+	s.run(1, "retry rusdutl backup verify file:///mnt/backup/rusd --backup-identity /etc/rusd/backup.key")
 }
 
 func (s *hosts) rotateCA() {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -27,11 +26,11 @@ const (
 func runbookChapters() map[string]h.Chapter {
 	chapters := map[string]h.Chapter{
 		"replacing: By hand": h.Chapters("guides/replacing.md")["By hand"],
+		"restore: Steps":     h.Chapters("guides/restore.md")["Steps"],
 		production:           h.Chapters("guides/production.md")[production],
 	}
 	for _, page := range []string{
 		"runbooks", "bootstrap", "new-address", "rotating-the-ca", "quorum-loss", "full-quota", "upgrading",
-		"snapshots", "restore",
 	} {
 		for title, chapter := range h.Chapters("guides/" + page + ".md") {
 			if len(chapter) > 0 {
@@ -60,8 +59,7 @@ var tasks = map[string][]struct {
 		{"new-address: Steps", (*hosts).moveMember},
 	},
 	"recovery": {
-		{"snapshots: Backing up and restoring with snapshots", (*hosts).restoreSnapshot},
-		{"restore: Continuous backup and point-in-time restore", (*hosts).restorePointInTime},
+		{"restore: Steps", (*hosts).followBackupGuides},
 		{"quorum-loss: Steps", (*hosts).loseQuorum},
 	},
 }
@@ -235,66 +233,8 @@ func (s *hosts) awaitSizes(holds func(size, quota int64) bool) {
 	}))
 }
 
-func (s *hosts) restoreSnapshot() {
-	s.follow("Save a snapshot", 2)
-	s.etcdctl(1, "put /app/b after-the-snapshot")
-	s.restoreAll("Restore the snapshot", 1)
-}
-
-// restoreAll replaces the cluster for the nth time. It must then have only its first key, and a raised revision.
-func (s *hosts) restoreAll(heading string, n int) {
-	revision := func(command string) (revision int64) {
-		_, rest, _ := strings.Cut(s.etcdctl(1, command+" -w fields"), `"Revision" : `)
-		h.Need(fmt.Sscan(rest, &revision))(s.t)
-		return revision
-	}
-	before := revision("get /app/b")
-	s.follow("Stop every old member", 1, 2, 3)
-	s.set("TOKEN", fmt.Sprint("restore-", n))
-	s.follow(heading, 1, 2, 3)
-	s.startAll()
-	s.expect("first", 1, 2, 3)
-	// The clock adds 100 revisions in a millisecond.
-	if after := revision("put /app/b after-the-restore"); after < max(before+1000, 1e12) {
-		s.t.Errorf("the restored cluster serves revision %d after %d", after, before)
-	}
-}
-
-func (s *hosts) restorePointInTime() {
-	s.follow("Create the backup key", 1)
-	s.follow("Turn on the continuous backup", 1, 2, 3)
-	s.storeKey()
-	s.follow("Verify the archive", 1)
-	// A member starts while its host lacks the mount.
-	s.run(3, "unshare --mount sh -c 'mount -t tmpfs -o ro none /mnt/backup && systemctl restart rusd'; systemctl restart rusd")
-	s.set("TIME", s.putAndArchive("/marker", "the-point"))
-	s.etcdctl(1, "del /app/a")
-	s.putAndArchive("/app/b", "after-the-point")
-
-	s.set("PREFIX", "/app/")
-	preview := h.Chapters("guides/rollback.md")["A Kubernetes control plane"]["Preview"][0]
-	const variables = "export ETCDCTL_ENDPOINTS=$HOST:2379 URL=file:///mnt/backup/rusd KEY=/etc/rusd/backup.key\n"
-	contains(s.t, s.run(1, variables+preview), "1 to create")
-	s.follow("Undelete keys", 2)
-	s.expect("first after-the-point", 1, 2, 3)
-	s.restoreAll("Restore a point in time", 2)
-}
-
-var timestamp = regexp.MustCompile(`\d{4}-\d\d-\d\dT[\d:.]+Z`)
-
-// putAndArchive writes a new key, waits until the archive has it, and returns its time there.
-func (s *hosts) putAndArchive(key, value string) string {
-	s.etcdctl(1, "put "+key+" "+value)
-	var history string
-	await(s.t, value, func() string {
-		history, _ = s.try(1, "rusdutl backup history file:///mnt/backup/rusd --backup-identity /etc/rusd/backup.key "+key)
-		return history
-	})
-	return timestamp.FindString(history)
-}
-
 func (s *hosts) upgrade() {
-	s.follow("Save a snapshot", 1)
+	s.withSteps("snapshots.md", []string{"Saving"}, func() { s.follow("Save a snapshot", 1) })
 	contains(s.t, s.follow("Save the data before the upgrade", 1), "Snapshot saved at before-upgrade.db")
 	s.set("PACKAGE", h.SubjectBin())
 	for n := 1; n <= 3; n++ {
