@@ -552,5 +552,9 @@ async fn get_prints_kubernetes_objects_as_yaml_and_fails_for_other_values() {
     let get = |key| tool(&["get", &url, key, "--prefix", "-wyaml"]);
     assert_eq!(get("/a").unwrap(), "---\n# /a\napiVersion: v1\nkind: A\n");
     assert!(get("/").unwrap_err().contains("1 of 2 keys"));
-    assert!(get("/c").unwrap_err().contains("no such key"));
+    assert!(
+        get("/c")
+            .unwrap_err()
+            .contains("the key did not exist then")
+    );
 }
