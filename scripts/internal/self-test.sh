@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Tests the three levels of checking and the checks of scripts/release.sh in a scratch repository. It compiles nothing:
-# each step of the proof only notes its name and runs $STEP, and cargo and Go are mocks.
+# Tests the three levels of checking, the checks of scripts/release.sh and the Dockerfile's choice of a build, in a scratch
+# repository. It compiles nothing: each step of the proof only notes its name and runs $STEP, and cargo and Go are mocks.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source scripts/internal/programs.sh
@@ -10,7 +10,7 @@ trap 'echo "error: line $LINENO failed: $BASH_COMMAND" >&2' ERR
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 in_workflow=$(sed -n 's/^          - //p' .github/workflows/full.yml | xargs -n1 | sort)
-cp -R --parents .ci .cargo scripts Cargo.toml CHANGELOG.md .gitignore packaging/helm/Chart.yaml "$scratch"
+cp -R --parents .ci .cargo scripts Cargo.toml CHANGELOG.md Dockerfile .gitignore packaging/helm/Chart.yaml "$scratch"
 cd "$scratch"
 sed -i 's/^proof_only_steps=.*/proof_only_steps=()/' .ci/run
 steps=$({ scripts/ci-full.sh --help 2>&1 || true; } | sed -n 's/^steps: //p')
@@ -149,3 +149,26 @@ LISTED="$(grep ^rust_upgrade_tests= .ci/run): test"
 ends_with 0 '^all passed' .ci/run upgrade
 LISTED='' fails_with 'tests/cluster has no test' .ci/run upgrade
 VERDICT=SKIP fails_with 'no test of .* has run' .ci/run upgrade
+
+echo "=== the image is trained, unless that is impossible or unwanted"
+tee target/mocks/{cargo,apt-get} >/dev/null <<'MOCK'
+#!/bin/sh
+echo "${0##*/} $*"
+MOCK
+chmod +x target/mocks/apt-get
+# Prints, on one line, what the build's instruction says and runs, and where the image's programs come from.
+build_image() { # build arguments
+    local instruction
+    instruction=$(sed -n '/^RUN set -e/,/[^\\]$/{s/^RUN //;s/\\$//;p}' Dockerfile | tr -d '\n')
+    rm -f programs
+    env "$(sed -n '/^ARG PGO=/s/^ARG //p' Dockerfile)" BUILDARCH=amd64 TARGETARCH=amd64 "$@" sh -c "$instruction && readlink programs" | paste -sd' '
+}
+ends_with 0 '^apt-get .* valgrind target/programs/dist/amd64$' build_image
+ends_with 0 '^apt-get .* target/programs/dist/amd64$' build_image BUILDARCH= TARGETARCH=
+ends_with 0 'skipped, because PGO is 0.* --locked target/dist$' build_image PGO=0
+ends_with 0 'skipped, because arm64 is emulated.* --locked target/dist$' build_image TARGETARCH=arm64
+ends_with 2 "^PGO is 'no': use 0 or 1" build_image PGO=no
+echo 'exit 7' >scripts/dist.sh
+ends_with 7 '^apt-get .* valgrind$' build_image
+mkdir vendor
+ends_with 0 '^The training is skipped, because vendor/ exists.* --offline --config vendor/config.toml target/dist$' build_image
