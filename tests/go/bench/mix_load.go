@@ -49,8 +49,6 @@ type controlPlane struct {
 	// unseen has the watched writes that some server has not seen yet.
 	unseen    map[objectVersion]*sentWrite
 	latencies map[string]*histogram
-	// responses counts the watch responses that had events.
-	responses int
 }
 
 type object struct{ revision, version int64 }
@@ -174,7 +172,6 @@ func (p *controlPlane) watch(server *clientv3.Client, request *pb.WatchCreateReq
 func (p *controlPlane) noteEvents(events []*mvccpb.Event) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.responses += min(1, len(events))
 	for _, event := range events {
 		id := objectVersion{string(event.Kv.Key), event.Kv.Version}
 		if sent := p.unseen[id]; sent != nil {
@@ -304,8 +301,16 @@ func (p *controlPlane) prepareFanOut() {
 	}
 }
 
+// paceFanOut makes no change before all streams have the last one. So a slow host lowers the rate, and batches no events.
 func (p *controlPlane) paceFanOut() {
-	p.repeat(every(1.0/fanOutRate), func(int, *clientv3.Client) { p.write(p.servers[0], fanOutKey, p.small(256), fanOutStreams) })
+	pace := time.Tick(time.Second / fanOutRate)
+	for end := time.Now().Add(p.duration); time.Now().Before(end); <-pace {
+		p.write(p.servers[0], fanOutKey, p.small(256), fanOutStreams)
+		if err := p.finish(); err != nil {
+			p.fail(err)
+			return
+		}
+	}
 }
 
 func (p *controlPlane) paceTxns() {

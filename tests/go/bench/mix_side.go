@@ -93,11 +93,9 @@ func (s *mixSide) load() error {
 	cpu, seconds := after.cpu-before.cpu, after.at.Sub(before.at).Seconds()
 	s.note("CPU of all members", "cores", cpu.Seconds()/seconds)
 	if s.per != "" {
-		s.note("CPU for each "+s.per, "µs", 1000*ms(cpu)/float64(s.plane.histogram(s.per).total))
-	}
-	if s.per == "event" {
-		// More than one shows that the host could not keep up, so that events were batched.
-		s.note("events in a response", "mean", float64(s.plane.histogram("event").total)/float64(s.plane.responses))
+		count := float64(s.plane.histogram(s.per).total)
+		s.note("CPU for each "+s.per, "µs", 1000*ms(cpu)/count)
+		s.note(s.per+"s", "1/s", count/seconds)
 	}
 	s.note("wake-ups", "1/s", float64(after.wakeUps-before.wakeUps)/seconds)
 	s.note("peak memory of one member", "MB", float64(peak)/1e6)
