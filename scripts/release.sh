@@ -24,7 +24,7 @@ declare -A programs=([amd64]=${PROGRAMS_AMD64:-} [arm64]=${PROGRAMS_ARM64:-})
 fail() { echo "$1" >&2 && exit 1; }
 
 install_tools() {
-    local debian=(ca-certificates gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user dpkg-dev jq skopeo umoci)
+    local debian=(ca-certificates gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user dpkg-dev jq skopeo umoci valgrind)
     if ! dpkg --status "${debian[@]}" &>/dev/null; then
         apt-get update -qq
         DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${debian[@]}"
