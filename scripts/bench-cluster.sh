@@ -2,8 +2,10 @@
 # Three members of rusd and three of etcd on this machine, in turn; prints a table of medians.
 #
 #   scripts/bench-cluster.sh zones                              each kind of call, with members 2 ms and 30 ms apart
-#   scripts/bench-cluster.sh mix                                what the load of three API servers costs, in three zones
-#   scripts/bench-cluster.sh mix -volume ext4 -distance 2ms/1ms/1ms   the same on ext4, over a device of 1 ms; as root
+#   scripts/bench-cluster.sh mix                                what everyday loads cost: three API servers, a fan-out, txns
+#   scripts/bench-cluster.sh mix -together -nodes 100,350       the same with both servers at once, to compare CPU time
+#   scripts/bench-cluster.sh mix -only plain -volume ext4 -distance 2ms/1ms/1ms
+#                                                               the API servers' load on ext4, over a device of 1 ms; as root
 #   scripts/bench-cluster.sh -only 'idle|rates' -keys 1000      CPU without requests, and at fixed rates over all members
 #   scripts/bench-cluster.sh -only loads                        puts, gets and watches at each role
 #   scripts/bench-cluster.sh -only reads -read-mode lease       lease reads beside serializable reads, at the leader

@@ -6,7 +6,7 @@
 A table in the manual selects its figures by its title, its row labels and its column headings. They must be those
 that the benchmark prints. A row label may end with the row's unit, and a number may have commas. Tables for which
 the outputs lack a figure are listed, and left unchanged. One table may combine the columns of several outputs.
-The table for sizing needs two outputs of the benchmark `mix`, for 100 and for 1,000 nodes.
+The table for sizing needs the output of `mix -nodes 100,1000 -compressed`.
 """
 
 import re
@@ -20,7 +20,7 @@ PAGES = [
 ]
 TABLE = re.compile(r"^\|.*\n\|[-:|]+\n(?:\|.*\n)+", re.MULTILINE)
 
-MIX_NODES = re.compile(r"The load of (\d+) nodes")
+FIGURE = re.compile(r"(\d+(?:\.\d+)?)(x| k| M)?")
 # Each row of the table for sizing: the row and column of `mix` that it comes from, and the factor between their units.
 SIZING = {
     "CPU of all members, cores": ("plain: CPU of all members", "rusd", 1),
@@ -45,28 +45,25 @@ def place(title: str, label: str, heading: str) -> Place:
     return plain(title), plain(label), plain(heading)
 
 
-def two_digits(number: float) -> float:
-    return float(f"{number:.2g}")
+def rounded(cell: str) -> str:
+    """Shortens each figure and ratio to two digits, because runs vary too much for more.
 
+    >>> rounded("2861 (1.79x), 22.4 k / 2.50 M (33.73x), 0.291 (0.07x), 2.04 (1.02x), (9.97x), (123.00x)")
+    '2,900 (1.8x), 22,000 / 2,500,000 (34x), 0.29 (0.07x), 2.0 (1.0x), (10x), (120x)'
 
-def rounded(text: str) -> str:
-    """Shortens each ratio to two digits, because runs vary too much for more.
+    A zero loses its ratio. Any other figure has a ratio above zero.
 
-    >>> rounded("2861 (1.79x), (33.73x), (0.07x), (1.02x), (9.97x), (123.00x)")
-    '2861 (1.8x), (34x), (0.07x), (1.0x), (10x), (120x)'
-
-    A whole number loses its decimals, and a zero its ratio. Any other figure has a ratio above zero.
-
-    >>> rounded("| 74.00 | 0 (0.00x) | 2.90 (0.00x) | 0 (-) |")
-    '| 74 | 0 | 2.90 (<0.01x) | 0 |'
+    >>> rounded("0 (0.00x), 2.90 (0.00x), 0 (-), 7")
+    '0, 2.9 (<0.01x), 0, 7'
     """
 
     def shortened(match: re.Match[str]) -> str:
-        ratio = two_digits(float(match[1]))
-        return f"({ratio:.{0 if ratio >= 10 else 1}f}x)"
+        value = float(f"{float(match[1]) * {' k': 1e3, ' M': 1e6}.get(match[2], 1):.2g}")
+        text = f"{value:,.0f}" if value >= 10 else f"{value:#.2g}"
+        # Rounding must not add a digit that the benchmark did not print.
+        return (min(text, match[1], key=len) if value < 10 else text) + ("x" if match[2] == "x" else "")
 
-    text = re.sub(r" 0 \((0\.00x|-)\)", " 0", text).replace("(0.00x)", "(<0.01x)").replace(".00 ", " ")
-    return re.sub(r"\(([1-9]\d*\.\d+)x\)", shortened, text)
+    return FIGURE.sub(shortened, re.sub(r"(?<![\d.])0 \((0\.00x|-)\)", "0", cell).replace("(0.00x)", "(<0.01x)"))
 
 
 def figures(output: str) -> dict[Place, str]:
@@ -95,20 +92,20 @@ def figures(output: str) -> dict[Place, str]:
     return found
 
 
-def sizing(small: dict[Place, str], large: dict[Place, str]) -> dict[Place, str]:
+def sizing(found: dict[Place, str]) -> dict[Place, str]:
     """The table for sizing, from the figures for 100 and 1,000 nodes. Those for 5,000 are on the line through both.
 
-    >>> small, large = ({place("", *row[:2]): value for row in SIZING.values()} for value in ("2", "11 (0.5x)"))
-    >>> list(sizing(small, large).values())[:6]
+    >>> mixes = {"100 nodes, zones": "2", "1000 nodes, zones": "11 (0.5x)"}
+    >>> found = {place(title, *row[:2]): value for title, value in mixes.items() for row in SIZING.values()}
+    >>> list(sizing(found).values())[:6]
     ['2', '11', '51', '0.002', '0.011', '0.051']
     """
-    found = {}
+    table = {}
     for label, (row, column, factor) in SIZING.items():
-        low, high = (float(mix[place("", row, column)].split()[0]) * factor for mix in (small, large))
+        low, high = (float(found[place(f"{n} nodes, zones", row, column)].split()[0]) * factor for n in (100, 1000))
         for nodes in (100, 1000, 5000):
-            value = low + (high - low) * (nodes - 100) / 900
-            found[place("Three members", label, f"{nodes} nodes")] = f"{two_digits(value):g}"
-    return found
+            table[place("Three members", label, f"{nodes} nodes")] = f"{low + (high - low) * (nodes - 100) / 900:g}"
+    return table
 
 
 def filled(table: str, found: dict[Place, str]) -> str:
@@ -124,7 +121,7 @@ def filled(table: str, found: dict[Place, str]) -> str:
     head, rule, *rows = table.splitlines()
     title, *headings = cells(head)
     labels = [cells(row)[0] for row in rows]
-    new = [[label, *(found[place(title, label, heading)] for heading in headings)] for label in labels]
+    new = [[label, *(rounded(found[place(title, label, heading)]) for heading in headings)] for label in labels]
     return "\n".join([head, rule, *(f"| {' | '.join(row)} |" for row in new), ""])
 
 
@@ -136,7 +133,7 @@ def publish(page: str, first: str, last: str, found: dict[Place, str]) -> int:
     results, count = text[start:end], 0
     for table in TABLE.findall(results):
         try:
-            results = results.replace(table, rounded(filled(table, found)))
+            results = results.replace(table, filled(table, found))
             count += 1
         except KeyError as missing:
             print(f"{page}: a table is unchanged, because no output has the title, row and column {missing}")
@@ -148,22 +145,15 @@ def main(outputs: list[str]) -> None:
     if not outputs or outputs[0] in ("-h", "--help"):
         sys.exit(__doc__)
     found: dict[Place, str] = {}
-    mixes: dict[int, dict[Place, str]] = {}
     for output in outputs:
         try:
-            text = Path(output).read_text(encoding="utf-8")
-            nodes = MIX_NODES.search(text)
-            if nodes and nodes[1] not in ("100", "1000"):
-                sys.exit(f"{output}: no table has the mix for {nodes[1]} nodes; run it with -nodes 100 or 1000")
-            (mixes.setdefault(int(nodes[1]), {}) if nodes else found).update(figures(text))
+            found.update(figures(Path(output).read_text(encoding="utf-8")))
         except (OSError, ValueError) as error:
             sys.exit(f"{output}: {error}; name a file with the output of a benchmark")
-    found.update(mixes.get(1000, {}))
-    if 100 in mixes and 1000 in mixes:
-        try:
-            found.update(sizing(mixes[100], mixes[1000]))
-        except KeyError as missing:
-            sys.exit(f"an output of mix lacks the title, row and column {missing}; run it with the case plain")
+    try:
+        found.update(sizing(found))
+    except KeyError as missing:
+        print(f"the figures for sizing were not computed, because no output has the title, row and column {missing}")
     count = sum(publish(*page, found) for page in PAGES)
     print(f"filled {count} tables; update the commit that the page names, and the figures that README.md quotes")
     sys.exit(count == 0)
