@@ -60,7 +60,7 @@ impl Core {
         self.clear_copy_once_joined();
         self.send_what_is_persisted(effects);
         self.release_memory();
-        self.release_append(effects);
+        let append = self.take_append();
         if !self.stopping && !self.is_storing_removal() {
             self.apply_early();
             while let Some(apply) = self.applying.next_batch(&mut self.proposals, self.now_ms) {
@@ -68,6 +68,8 @@ impl Core {
                 self.applying.refill(self.gate.log());
             }
         }
+        // The write may block the Raft thread, so the state machine gets its entries first.
+        effects.extend(append.map(Effect::Append));
     }
 
     /// Whether a write is in flight or about to be.
@@ -288,11 +290,13 @@ impl Core {
     }
 
     pub(super) fn release_append(&mut self, effects: &mut Vec<Effect>) {
-        if self.in_flight.is_some() {
-            return;
-        }
-        if self.collecting.is_empty() && !self.truncation_is_overdue() {
-            return;
+        effects.extend(self.take_append().map(Effect::Append));
+    }
+
+    /// The next write, if one is due. It is in flight from now on.
+    fn take_append(&mut self) -> Option<Append> {
+        if self.in_flight.is_some() || self.collecting.is_empty() && !self.truncation_is_overdue() {
+            return None;
         }
         let mut append = std::mem::take(&mut self.collecting);
         append.ready = self.newest_ready;
@@ -308,7 +312,7 @@ impl Core {
         self.in_flight = Some(append.ready);
         self.status.set_writing(Some(self.now_ms));
         self.disk.write_begins(self.now_ms);
-        effects.push(Effect::Append(append));
+        Some(append)
     }
 
     /// Whether a truncation has waited long enough for entries to be written with. It does not wait if the log is about

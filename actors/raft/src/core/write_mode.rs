@@ -7,7 +7,7 @@
 //! to 3.9 at 64. Large batches take long enough for their encoding to be worth a second thread.
 //!
 //! With other voters, the writer thread writes every batch, so that a stalled disk cannot block Raft. A follower waits
-//! a few milliseconds for it (`log/brief_wait.rs`). A leader does not, because its messages are in flight meanwhile.
+//! for a very fast disk (`log/brief_wait.rs`). A leader does not, because its messages are in flight meanwhile.
 
 use super::Core;
 use crate::limits;

@@ -1,12 +1,13 @@
 //! Lets a follower's Raft thread wait briefly for the log writer.
 //!
-//! On a fast disk, the wait saves a trip through the mailbox, and the messages that arrive meanwhile share one batch. A
-//! disk that stalls holds the thread once, for [`WAIT`]. No wait follows a slow write.
+//! The wait saves a trip through the mailbox. But forwarded writes, commit notices and reads wait too, so it pays only
+//! if the write takes no longer than a few thread wake-ups. No wait follows a slower write. So an ordinary disk never
+//! holds the thread, and a fast disk that stalls holds it once, for [`WAIT`].
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-const WAIT: Duration = Duration::from_millis(4);
+const WAIT: Duration = Duration::from_micros(250);
 
 /// See the module.
 #[derive(Debug, Default)]

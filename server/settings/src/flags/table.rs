@@ -271,8 +271,8 @@ pub(super) const TABLE: &[Flag] = sections! {
              to rebuild damaged storage at startup. Only single-member clusters keep one. 0: no checkpoints, so \
              damaged storage must be restored from a backup.";
         "raft-inline-append", Bool, "true", Works,
-            "Write a sole voter's small Raft log batches on the Raft thread, and let a follower's Raft thread wait up \
-             to 4 ms for them. That saves thread wakeups.";
+            "Write a sole voter's small Raft log batches on the Raft thread, and let a follower's Raft thread wait for \
+             a disk that syncs within 0.25 ms. That saves thread wakeups.";
         "read-mode", Word(ReadMode::WORDS), ReadMode::Index.as_str(), Works,
             "How the leader confirms a linearizable read. index: with a round trip to a quorum. lease: without one, \
              while a quorum of voters has this setting. It assumes that their clock rates differ by at most 20%.";
