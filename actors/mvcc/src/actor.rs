@@ -203,7 +203,7 @@ impl Ticking for Mvcc {
         self.core.next_tick_ms()
     }
 
-    /// Half of a batch interval. Each tick after a write wakes the compactor's thread.
+    /// A watch hub whose queue was full is told again after this time.
     fn period_ms(&self) -> u64 {
         50
     }

@@ -3,9 +3,9 @@
 
 /// So many bytes that the engine does not have yet are handed over at once.
 pub const BATCH_BYTES: usize = 64 << 10;
-/// How long fewer may wait for company: as long as etcd's backend waits between commits. The fewer the batches, the
-/// less the engine's writing is in the way of the log's.
-pub const BATCH_INTERVAL_MS: u64 = 100;
+/// How long fewer bytes may wait. They are durable in the log, and visible to readers. Each batch wakes three threads,
+/// which costs a lightly loaded member as much as a request.
+pub const BATCH_INTERVAL_MS: u64 = 500;
 /// A batch in the engine writer's hands and one behind it: more are collected meanwhile.
 pub const BATCHES_OUT_MAX: usize = 2;
 /// What an entry takes in the log besides its data, about.

@@ -74,6 +74,8 @@ pub struct Core {
     index: IndexEstimate,
     /// The revision has moved since the compactor was told of it.
     revision_unreported: bool,
+    /// Each report wakes the compactor's thread, so ticks before this time make none.
+    next_report_ms: u64,
     /// Callers of compactions who wait for the physical removal.
     physical_compactions: Vec<Reply<ApplyResult>>,
     history: history::History,
@@ -109,6 +111,7 @@ impl Core {
             unapplied: VecDeque::new(),
             index: IndexEstimate::new(budget),
             revision_unreported: false,
+            next_report_ms: 0,
             physical_compactions: Vec::new(),
             history: Default::default(),
             defragmentations: Default::default(),
@@ -391,7 +394,8 @@ impl Core {
         self.now_ms = now_ms;
         self.batching.tick(now_ms);
         self.hub.tick(now_ms, effects);
-        if self.revision_unreported {
+        if self.revision_unreported && now_ms >= self.next_report_ms {
+            self.next_report_ms = now_ms + BATCH_INTERVAL_MS;
             self.report_revision(effects);
         }
         self.write_out(effects);
@@ -404,8 +408,7 @@ impl Core {
             return Some(0);
         }
         let batch_ms = self.batching.due_ms(self.machine.unwritten_bytes());
-        let report_ms = self.now_ms + BATCH_INTERVAL_MS;
-        batch_ms.or(self.revision_unreported.then_some(report_ms))
+        batch_ms.or(self.revision_unreported.then_some(self.next_report_ms))
     }
 
     /// Removes up to `max_records` superseded records, or looks for as many.
@@ -501,7 +504,7 @@ impl Core {
 
     /// The compactor's queue was full for [`Effect::Revision`]: it is told at the next tick.
     pub fn revision_refused(&mut self) {
-        self.revision_unreported = true;
+        (self.revision_unreported, self.next_report_ms) = (true, 0);
     }
 
     /// Shows readers everything sealed, and notes for the hub what they can see now.
