@@ -5,8 +5,8 @@
 //! costs more than everything else about a small response. This wrapper copies writes into a buffer, and
 //! when the connection flushes, it first lets the other tasks of the thread have a turn: many of them are
 //! streams of the same connection. It writes when a turn has added nothing, after a few turns, or when
-//! there is enough. It takes no turn if all calls with output run on the connection's own task. `benches/gather.rs`
-//! measures the processor time of the serving thread with and without this.
+//! there is enough. It takes no turn if all calls with output run on the connection's own task, except after a full
+//! frame. `benches/gather.rs` measures the processor time of the serving thread with and without this.
 //!
 //! The write that makes it enough is not copied: it goes to the socket together with the buffer.
 //!
@@ -76,7 +76,10 @@ impl<I> GatheringIo<I> {
     fn takes_a_turn(&mut self) -> bool {
         let waiting = self.waiting();
         let is_enough = waiting >= ENOUGH_BYTES || self.turns >= TURNS_MAX;
-        if waiting <= self.waited_before || is_enough || self.calls.has_all_output() {
+        let added = waiting.saturating_sub(self.waited_before);
+        // `h2` also flushes between the frames of one message.
+        let is_complete = added < FRAME_BYTES && self.calls.has_all_output();
+        if added == 0 || is_enough || is_complete {
             return false;
         }
         self.waited_before = waiting;
@@ -263,6 +266,20 @@ mod tests {
         assert!(!flush(&mut io));
         assert!(flush(&mut io));
         assert_eq!(io.io.writes.len(), 2);
+    }
+
+    #[test]
+    fn the_frames_of_one_message_share_a_write_although_no_other_task_has_output() {
+        let mut io = connection(usize::MAX);
+        io.calls = Executor::with_all_output();
+        write(&mut io, b"small");
+        assert!(flush(&mut io), "nothing can follow");
+        write(&mut io, &[0; FRAME_BYTES]);
+        assert!(!flush(&mut io), "the next frame may follow");
+        write(&mut io, b"rest");
+        assert!(flush(&mut io));
+        let sizes: Vec<_> = io.io.writes.iter().map(Vec::len).collect();
+        assert_eq!(sizes, [5, FRAME_BYTES + 4]);
     }
 
     #[test]

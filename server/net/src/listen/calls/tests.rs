@@ -227,3 +227,12 @@ async fn after_a_long_poll_the_thread_checks_its_other_sockets() {
     place.run(Box::pin(connection)).await;
     assert!(polls.await.unwrap() <= 3);
 }
+
+impl Executor {
+    /// The executor of a connection that has just run a batch of calls.
+    pub(in crate::listen) fn with_all_output() -> Self {
+        let shared = Arc::<Shared>::default();
+        shared.has_all_output.store(true, Ordering::Relaxed);
+        Self(Some(shared))
+    }
+}
