@@ -159,8 +159,6 @@ impl Share {
         let call = Arc::new(Call {
             share: self.clone(),
             request: Mutex::default(),
-            messages: Mutex::default(),
-            has_messages: AtomicBool::new(false),
         });
         let calls_max = self.all.calls_max;
         let has_room = match own < FEW_CALLS {
@@ -263,34 +261,12 @@ pub struct Call {
     share: Arc<Share>,
     /// What the last large message of its request holds, until both directions are over.
     request: Mutex<Option<Held>>,
-    /// What messages of a stream hold that are on their way from who made them to [`Sending`].
-    messages: Mutex<Vec<Held>>,
-    /// Whether there are any.
-    has_messages: AtomicBool,
 }
 
 impl Call {
     /// What its connection holds.
     pub fn share(&self) -> &Arc<Share> {
         &self.share
-    }
-
-    /// Memory for a message of a stream, before it is encoded. The call keeps it.
-    pub async fn make_room(self: Arc<Self>, message_bytes: usize) {
-        let share = &self.share;
-        // Nobody closes the pool.
-        if let Ok(held) = share.take(&share.replies, message_bytes, FOR_EVER).await {
-            lock(&self.messages).push(held);
-            self.has_messages.store(true, Ordering::Release);
-        }
-    }
-
-    /// What the messages hold that are about to leave.
-    fn take_messages(&self) -> Vec<Held> {
-        match self.has_messages.swap(false, Ordering::Acquire) {
-            true => std::mem::take(&mut *lock(&self.messages)),
-            false => Vec::new(),
-        }
     }
 }
 
@@ -420,30 +396,6 @@ mod tests {
         let refused = reply(false).frame().await.unwrap().unwrap();
         assert_eq!(refused.into_trailers().unwrap()["grpc-status"], "2");
         drop(all);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn p6_a_message_of_a_stream_waits_for_memory_and_holds_it_until_it_is_written() {
-        let share = Arc::new(Memory::new(&MemoryBudget::AMPLE.clients)).share();
-        let call = share.call().unwrap();
-        let all = fill(&share.replies);
-        let mut room = Box::pin(call.clone().make_room(MIB));
-        assert!(room.as_mut().now_or_never().is_none());
-        drop(all);
-        room.await;
-        let messages = Response::new(frames(vec![vec![1; MIB].into()]));
-        let mut body = Sending::response(messages, call, true).into_body();
-        let first = body.frame().await.unwrap();
-        assert_eq!(
-            body.collect().await.unwrap().to_bytes().len(),
-            MIB - 64 * 1024
-        );
-        assert!(
-            share.replies.holds_any(),
-            "the first piece is not written yet"
-        );
-        drop(first);
-        assert!(!share.replies.holds_any());
     }
 
     #[tokio::test(start_paused = true)]

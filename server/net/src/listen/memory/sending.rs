@@ -110,7 +110,7 @@ impl<B> Sending<B> {
         }
         let replies = &self.call.share.replies;
         let held = match self.is_stream {
-            true => self.call.take_messages(),
+            true => Vec::new(),
             false => vec![
                 replies
                     .try_take(frame_bytes)
@@ -157,11 +157,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Sending<B> {
         };
         let data = match frame.into_data() {
             Ok(data) if data.len() > SMALL_BYTES => data,
-            Ok(data) => {
-                // A large message may have been packed into a small frame.
-                drop(this.call.take_messages());
-                return Poll::Ready(Some(Ok(Frame::data(data))));
-            }
+            Ok(data) => return Poll::Ready(Some(Ok(Frame::data(data)))),
             Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
         };
         if !this.is_stream {
