@@ -112,7 +112,13 @@ impl Consensus<'_> {
     pub(super) async fn until_leaderless(self) -> EtcdError {
         let mut polls = 0;
         while polls < LEADERLESS_POLLS_MAX {
-            tokio::time::sleep(self.limits().election_timeout).await;
+            let mut pause = self.limits().election_timeout;
+            // An idle stream needs no timer while there is a leader. etcd's next poll is half a period away, on average.
+            if self.raft().leader().is_some() {
+                self.raft().leaderless.raised().await;
+                pause /= 2;
+            }
+            tokio::time::sleep(pause).await;
             polls = self.raft().leader().map_or(polls + 1, |_| 0);
         }
         EtcdError::NoLeader

@@ -28,6 +28,8 @@ pub struct RaftStatus {
     pub elected: Moment,
     /// When this member last lost its leader.
     pub leader_lost: Moment,
+    /// Raft has published that it knows of no leader.
+    pub leaderless: Flag,
     /// How far applied state may be stored.
     pub synced: SyncedLog,
     /// Since when the Raft thread is waited for. While it sleeps, this is the time of its next tick.
@@ -151,6 +153,7 @@ impl Writer<RaftStatus> {
         self.term.store(term.0, Ordering::Release);
         self.leader
             .store(leader.map_or(0, |m| m.0), Ordering::Release);
+        self.leaderless.store(leader.is_none());
     }
 
     /// Publishes the commit index.

@@ -53,6 +53,7 @@ struct Shared {
     /// The hub found no room and waits to be told.
     starved: AtomicBool,
     reader_gone: AtomicBool,
+    is_interrupted: AtomicBool,
     credits: Arc<Semaphore>,
     limits: SinkLimits,
 }
@@ -105,6 +106,7 @@ pub fn sink(limits: SinkLimits) -> (Sink, SinkReader, Credits) {
         events: AtomicUsize::new(0),
         starved: AtomicBool::new(false),
         reader_gone: AtomicBool::new(false),
+        is_interrupted: AtomicBool::new(false),
         credits: credits.clone(),
         limits,
     });
@@ -276,7 +278,29 @@ impl Drop for Sink {
     }
 }
 
+/// Wakes the reader when it is dropped. So the reader need not poll a second source for each response.
+#[derive(Debug)]
+pub struct Interrupt(Arc<Shared>);
+
+impl Drop for Interrupt {
+    fn drop(&mut self) {
+        self.0.is_interrupted.store(true, Ordering::Release);
+        let waker = self.0.lock().waker.take();
+        waker.into_iter().for_each(Waker::wake);
+    }
+}
+
 impl SinkReader {
+    /// A guard for the task whose end the reader must notice.
+    pub fn interrupt(&self) -> Interrupt {
+        Interrupt(self.shared.clone())
+    }
+
+    /// Whether an [`Interrupt`] was dropped. Check it after [`poll_next`](Self::poll_next) has returned `Pending`.
+    pub fn is_interrupted(&self) -> bool {
+        self.shared.is_interrupted.load(Ordering::Acquire)
+    }
+
     /// The next response; None when the hub has closed the stream. The flag says that the hub waits
     /// for a [`SinkReady`](crate::watch::SinkReady), the queue being at most half full again.
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<(Response, bool)>> {
@@ -377,6 +401,24 @@ mod tests {
             revision: 1,
             content: Content::Created,
         }
+    }
+
+    #[tokio::test]
+    async fn an_interrupt_wakes_a_reader_that_waits() {
+        let (_sink, mut reader, _credits) = sink(LIMITS);
+        let interrupt = reader.interrupt();
+        let waiting = tokio::spawn(poll_fn(move |context| {
+            assert!(reader.poll_next(context).is_pending());
+            match reader.is_interrupted() {
+                true => Poll::Ready(()),
+                false => Poll::Pending,
+            }
+        }));
+        tokio::task::yield_now().await;
+        assert!(!waiting.is_finished());
+        drop(interrupt);
+        tokio::task::yield_now().await;
+        assert!(waiting.is_finished());
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! How long requests take, under etcd's names.
 //!
-//! Watch streams count for themselves and add up when they are idle, because many of them send at once. What is
-//! proposed, and what is read, is timed by [`Timed`](rusd_messages::Timed).
+//! Each thread counts its watch responses, and adds them up when a stream is idle, because many streams send at once.
+//! What is proposed, and what is read, is timed by [`Timed`](rusd_messages::Timed).
 
 use prometheus::Histogram;
 use prometheus::local::LocalHistogram;
@@ -90,12 +90,14 @@ pub(crate) fn hashed_kv(started: Instant) {
 
 /// What a watch stream sends, timed from taking a response until the transport asks for the next one: flow
 /// control is in it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct SendLoop {
-    control: LocalHistogram,
-    responses: LocalHistogram,
-    events: LocalHistogram,
     sending: Option<Sending>,
+}
+
+thread_local! {
+    /// With histograms of its own, each stream of a fan-out would miss the processor's cache for them.
+    static SENT: [LocalHistogram; 3] = [&CONTROL_SECONDS, &WATCH_SECONDS, &EVENT_SECONDS].map(|it| it.local());
 }
 
 #[derive(Debug)]
@@ -106,29 +108,20 @@ struct Sending {
 }
 
 impl SendLoop {
-    /// Nothing sent yet.
-    pub fn new() -> Self {
-        Self {
-            control: CONTROL_SECONDS.local(),
-            responses: WATCH_SECONDS.local(),
-            events: EVENT_SECONDS.local(),
-            sending: None,
-        }
-    }
-
     /// The transport asks for a response, so it has taken the last one. Returns the time, if it looked at the clock.
     pub fn asked(&mut self) -> Option<Instant> {
         let sent = self.sending.take()?;
         let now = Instant::now();
         let seconds = (now - sent.since).as_secs_f64();
-        if sent.control {
-            self.control.observe(seconds);
-        } else {
-            self.responses.observe(seconds);
-            if sent.events > 0 {
-                self.events.observe(seconds / sent.events as f64);
+        SENT.with(|[control, responses, events]| {
+            if sent.control {
+                return control.observe(seconds);
             }
-        }
+            responses.observe(seconds);
+            if sent.events > 0 {
+                events.observe(seconds / sent.events as f64);
+            }
+        });
         Some(now)
     }
 
@@ -141,16 +134,9 @@ impl SendLoop {
         });
     }
 
-    /// Adds up what was counted: there is nothing to send.
-    pub fn idle(&mut self) {
-        self.control.flush();
-        self.responses.flush();
-        self.events.flush();
-    }
-}
-
-impl Default for SendLoop {
-    fn default() -> Self {
-        Self::new()
+    /// Adds up what this thread has counted.
+    pub fn flush() {
+        // A thread that exits flushes its histograms by itself.
+        let _exiting = SENT.try_with(|all| all.iter().for_each(LocalHistogram::flush));
     }
 }

@@ -21,6 +21,7 @@ use crate::{Answers, Api, Caller, ClientKey, Context, Rpc};
 use futures_core::Stream;
 use futures_util::stream::{BoxStream, StreamExt, TryStreamExt, unfold};
 use permit::{Permit, Ranges, may_watch};
+use rusd_messages::watch::sink::Interrupt;
 use rusd_messages::watch::{
     Credits, FromStream, OpenStream, Seen, SinkLimits, StreamId, StreamRequest, WatchRefusal,
     part_of_one, pieces, sink,
@@ -114,10 +115,8 @@ impl Api {
             caller: caller.clone(),
             context: context.clone(),
         };
-        let over = tokio::spawn(until_over(
-            requests,
-            self.stream_end(caller.requires_leader),
-        ));
+        let end = self.stream_end(caller.requires_leader);
+        let over = tokio::spawn(until_over(requests, end, reader.interrupt()));
         Ok(Responses::new(
             (stream, reader),
             (over, permit),
@@ -142,7 +141,11 @@ fn wake_streams_from_here(hub: &WatchPorts) {
 }
 
 /// Resolves to the reason when the stream is to end before its client goes away.
-async fn until_over<R>(requests: Requests<R>, end: impl Future<Output = EtcdError>) -> EtcdError
+async fn until_over<R>(
+    requests: Requests<R>,
+    end: impl Future<Output = EtcdError>,
+    _interrupt: Interrupt,
+) -> EtcdError
 where
     R: Stream<Item = Result<WatchRequest, EtcdError>> + Send + Unpin,
 {

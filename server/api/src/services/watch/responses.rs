@@ -79,7 +79,7 @@ impl Responses {
             permit,
             ended: false,
             responses_until_look: RESPONSES_BETWEEN_LOOKS,
-            send_loop: SendLoop::new(),
+            send_loop: SendLoop::default(),
             usage,
             context,
             caller,
@@ -93,7 +93,7 @@ impl Responses {
         }
         let asked = self.send_loop.asked();
         let Poll::Ready(next) = self.poll_response(context) else {
-            self.send_loop.idle();
+            SendLoop::flush();
             return Poll::Pending;
         };
         self.ended = next.is_err();
@@ -191,7 +191,11 @@ impl Responses {
                 Poll::Ready(self.permit.admit(&response).map(|()| response))
             }
             Poll::Ready(None) => Poll::Ready(Err(EtcdError::Stopped)),
-            Poll::Pending => Poll::Ready(Err(ready!(self.poll_over(context)))),
+            Poll::Pending if self.reader.is_interrupted() => self.poll_over(context).map(Err),
+            Poll::Pending => {
+                self.responses_until_look = RESPONSES_BETWEEN_LOOKS;
+                Poll::Pending
+            }
         }
     }
 
@@ -291,6 +295,7 @@ impl Stream for Responses {
 impl Drop for Responses {
     fn drop(&mut self) {
         self.over.abort();
+        SendLoop::flush();
         let stream = self.stream;
         // A hub that has stopped has forgotten it already.
         let _stopped = Watches::of(&self.context)

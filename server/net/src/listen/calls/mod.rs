@@ -38,8 +38,9 @@ const BATCH_CALLS_MAX: usize = 32;
 const BATCHES_MAX: usize = 2;
 /// Calls that wait for their first poll. Further ones get tasks of their own, so that a burst can use other CPUs.
 const ACCEPTED_MAX: usize = 128;
-/// Calls that have returned from their own tasks. A fan-out to more streams of one connection uses other CPUs.
-const RETURNED_MAX: usize = 16;
+/// Calls that have returned from their own tasks. An event for each of them holds the thread for about a millisecond. A
+/// fan-out to more streams of one connection uses other CPUs.
+const RETURNED_MAX: usize = 256;
 /// After a longer poll, the task pauses until its thread has checked the sockets. Otherwise tokio checks them only
 /// after 61 polls, and a few flooded connections would leave a request on another one unread for up to 100 ms.
 const LONG_POLL: Duration = Duration::from_micros(250);
