@@ -13,7 +13,9 @@ func TestCheckConfigReadsFilesAndCreatesNone(t *testing.T) {
 	t.Parallel()
 	const valid = "the configuration is valid"
 	const https = "--listen-client-urls=https://127.0.0.1:1 --advertise-client-urls=https://127.0.0.1:1 "
+	const bucket, keys = "--backup-url=s3://b/p?endpoint=http://127.0.0.1:1", "AWS_ACCESS_KEY_ID=ID AWS_SECRET_ACCESS_KEY=SECRET "
 	own, other, junk := h.SelfSigned(t, "own"), h.SelfSigned(t, "other"), h.File(t, []byte("junk = 1"))
+	archive := t.TempDir() + "/archive"
 	pair := "--cert-file=" + own.CertFile + " --key-file="
 	oneCA := " --auto-membership --client-cert-auth --trusted-ca-file=" + own.CertFile + " --peer-trusted-ca-file=" + own.CertFile +
 		" --peer-cert-file=" + own.CertFile + " --peer-key-file=" + own.KeyFile + " --peer-client-cert-auth" +
@@ -22,7 +24,7 @@ func TestCheckConfigReadsFilesAndCreatesNone(t *testing.T) {
 	for _, c := range []struct {
 		flags, variable string
 		status          int
-		output          string
+		output, lacks   string
 	}{
 		{flags: "--log-outputs=log --audit-log=audit --wal-dir=wal", output: valid},
 		{flags: "--initial-cluster=default=http://localhost:2380,b=http://127.0.0.1:1", output: "default name"},
@@ -32,6 +34,14 @@ func TestCheckConfigReadsFilesAndCreatesNone(t *testing.T) {
 		{flags: pair + other.KeyFile, output: "No listener uses that file"},
 		{variable: "ETCD_FORCE_NEW_CLUSTER=true", output: "warning: --force-new-cluster can evict all other members"},
 		{flags: "--backup-url=file:///a --backup-identity=missing", output: "would fail: cannot read --backup-identity missing"},
+		{flags: bucket, variable: keys + "AWS_TIMEOUT=1m30s", output: valid, lacks: "no backup"},
+		{flags: bucket, variable: keys + "AWS_TIMEOUT=30s1m", output: `no backup: Generic HTTP client error: "30s1m" is not a valid`},
+		{flags: bucket, variable: keys + "AWS_CONNECT_TIMEOUT=1month", output: "is not a valid value of *_CONNECT_TIMEOUT"},
+		{flags: bucket, variable: keys + "AWS_CA_BUNDLE=missing", output: "no backup: cannot read the CA file missing"},
+		{flags: bucket, output: "warning: the member would have no backup: there are no"},
+		{flags: "--backup-url=file://" + archive, output: valid, lacks: "no backup"},
+		{flags: "--name=b-standby --auto-membership", output: "warning: --name marks a standby"},
+		{flags: "--name=b-standby", output: valid, lacks: "marks a standby"},
 		{flags: "--cors=*", output: `warning: --cors is "*"`},
 		{flags: "--enable-distributed-tracing --distributed-tracing-address=localhost", output: "so it means port 443"},
 		{flags: https + pair + own.KeyFile + oneCA, output: "warning: clients and peers share a CA"},
@@ -52,11 +62,15 @@ func TestCheckConfigReadsFilesAndCreatesNone(t *testing.T) {
 		cmd := exec.CommandContext(t.Context(), h.SubjectBin(), strings.Fields("check-config "+c.flags)...)
 		cmd.Dir, cmd.Env = t.TempDir(), strings.Fields(c.variable)
 		output, err := cmd.CombinedOutput()
-		if cmd.ProcessState.ExitCode() != c.status || !strings.Contains(string(output), c.output) {
+		if cmd.ProcessState.ExitCode() != c.status || !strings.Contains(string(output), c.output) ||
+			c.lacks != "" && strings.Contains(string(output), c.lacks) {
 			t.Errorf("%+v: %v\n%s", c, err, output)
 		}
 		if files := h.Need(os.ReadDir(cmd.Dir))(t); len(files) > 0 {
 			t.Errorf("%+v has created %v", c, files)
 		}
+	}
+	if _, err := os.Stat(archive); err == nil {
+		t.Error("the archive's directory was created")
 	}
 }
