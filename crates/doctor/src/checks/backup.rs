@@ -186,6 +186,10 @@ pub(crate) fn continuous(cluster: &Observed<'_>, found: &mut Findings) {
     }
     let interval = values("rusd_backup_interval_seconds").fold(0.0, f64::max);
     let Some(age) = age(cluster) else {
+        // If the archive has refused all members, no base snapshot will come. That finding has the remedy.
+        if !members().any(may_own) {
+            return;
+        }
         let remedy = "Wait for the first base snapshot, and check the members' logs.";
         let message = "The backup cannot restore the current timeline yet.";
         return found.add(Level::Warning, message, remedy);

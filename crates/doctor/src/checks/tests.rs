@@ -675,6 +675,7 @@ fn a_restore_is_advised_only_if_no_member_may_own_the_archive() {
         );
         let found = format!("{:?}", diagnose(&cluster).findings);
         assert_eq!(found.contains("rusdutl backup restore"), id == 3, "{found}");
+        assert_eq!(found.contains("Wait for the first base"), id < 3, "{found}");
     }
 }
 
