@@ -189,6 +189,22 @@ fn an_error_has_no_credentials_even_if_the_server_quotes_them() {
 }
 
 #[test]
+fn a_short_credential_changes_no_kind_and_uncovers_no_other_credential() {
+    let (s3, _requests) = mock(|_| (403, "the key is i-SECRET".to_owned()));
+    let keys = [
+        ("AWS_ACCESS_KEY_ID", "i"),
+        ("AWS_SECRET_ACCESS_KEY", "i-SECRET"),
+    ];
+    let store = open(&format!("s3://b/p?endpoint={s3}"), &keys).unwrap();
+    let error = store.list(None).unwrap_err();
+    assert!(
+        error.kind == Kind::Denied && error.text.contains("the key"),
+        "{error:?}"
+    );
+    assert!(!error.text.contains("SECRET"), "{error:?}");
+}
+
+#[test]
 fn only_a_complete_listing_shows_an_empty_archive() {
     type Answer = fn(&str) -> (u16, String);
     let answers: [Answer; 5] = [

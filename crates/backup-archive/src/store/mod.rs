@@ -190,7 +190,9 @@ impl Store {
     fn error(&self, doing: &str, name: &str, error: &object_store::Error) -> ArchiveError {
         use object_store::Error::{AlreadyExists, NotFound, PermissionDenied, Unauthenticated};
         let reason = describe(error, &self.secrets);
-        let has = |texts: &[&str]| texts.iter().any(|text| reason.contains(text));
+        // A short secret may be a part of these texts.
+        let plain = describe(error, &[]);
+        let has = |texts: &[&str]| texts.iter().any(|text| plain.contains(text));
         let kind = match error {
             NotFound { .. } => Kind::Missing,
             AlreadyExists { .. } => Kind::Exists,
@@ -258,6 +260,9 @@ fn describe(error: &(dyn std::error::Error + 'static), secrets: &[String]) -> St
         let code = body.split_once("Code>").and_then(|it| it.1.split_once('<'));
         text = format!("{head}{}", code.map_or("", |it| it.0));
     }
+    // The longest goes first: the key `minio123` would otherwise keep what follows the ID `minio`.
+    let mut secrets = Vec::from_iter(secrets);
+    secrets.sort_by_key(|it| std::cmp::Reverse(it.len()));
     for secret in secrets {
         text = text.replace(secret, "(hidden)");
     }
