@@ -150,7 +150,8 @@ impl Core {
                 ))
             }
             Err(error) => {
-                warn!(%error, "the test restore failed");
+                // Programs match the second half, which is the whole line of 2.0.0.
+                warn!(%error, "the test restore failed, so the proof of the backup failed");
                 self.proofs.failed_ms = Some(self.time_ms());
                 Ordered::Failed(format!(
                     "the test restore failed: {error}. Repeat the command, which uploads a new base snapshot"
