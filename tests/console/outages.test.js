@@ -2,11 +2,13 @@
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
+import { once } from "node:events";
 import { rmSync } from "node:fs";
 import { connect } from "node:net";
 import { dirname, join } from "node:path";
 import { text } from "node:stream/consumers";
 import { after, before, test } from "node:test";
+import { connect as connectTls } from "node:tls";
 import { promisify } from "node:util";
 import { click, launch, row, see, setHidden, signIn, visit, withPage } from "./support/browser.js";
 import { Client, nextAddress, passwordOf, RUSD, scratch, startCluster, startProxy, until } from "./support/servers.js";
@@ -187,4 +189,36 @@ test("a member that restarts without a quorum says whom it waits for, and serves
     });
     await open.getByText("out of date").waitFor({ state: "detached" });
   });
+});
+
+test("a member that waits shows its page at an https URL, and keeps HTTP/2 for other clients", async (t) => {
+  const { url: plain, client, members, start, stop } = await startCluster({ names: ["m1", "m2"] });
+  t.after(stop);
+  await client.put("k", "stored");
+  await stop();
+  const url = plain.replace("http:", "https:");
+  // Chromium does not accept the P-521 key of --auto-tls.
+  const [cert, key] = ["waiting.crt", "waiting.key"].map((name) => join(scratch, name));
+  const request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=m1".split(" ");
+  await promisify(execFile)("openssl", [...request, "-out", cert, "-keyout", key]);
+  start(`--listen-client-urls=${url}`, `--advertise-client-urls=${url}`, `--cert-file=${cert}`, `--key-file=${key}`);
+
+  const { hostname: host, port } = new URL(url);
+  const negotiate = async (ALPNProtocols) => {
+    const socket = connectTls({ host, port, ALPNProtocols, rejectUnauthorized: false });
+    await once(socket, "secureConnect");
+    socket.destroy();
+    return socket.alpnProtocol;
+  };
+  const protocolOf = (page) => page.evaluate(() => performance.getEntriesByType("navigation")[0].nextHopProtocol);
+  const options = { url: `${url}/ui/#/keys?key=k`, refused: [/^503 /], ignoreHTTPSErrors: true };
+  // A proxy offers both protocols, and may send gRPC calls on this connection once the member serves.
+  assert.equal(await until("the member to listen", () => negotiate(["h2", "http/1.1"])), "h2");
+  assert.equal(await negotiate(["h2"]), "h2");
+  await withPage(browser, options, async (page) => {
+    await see(page, /serves no client yet\..*no connection to m2 at http/);
+    members[1].start();
+    await see(page, "stored");
+  });
+  await withPage(browser, options, async (page) => assert.equal(await protocolOf(page), "h2"));
 });

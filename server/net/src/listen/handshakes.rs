@@ -45,8 +45,9 @@ impl Handshakes {
         &self,
         stream: Box<dyn Stream>,
         peer: &mut Peer,
+        is_held: bool,
     ) -> Option<Box<dyn Stream>> {
-        let (guest, attempt) = (self.pending.enter(), Arc::<Attempt>::default());
+        let (guest, attempt) = (self.pending.enter(), Arc::new(Attempt::new(is_held)));
         let crowded_out = async {
             guest.leaves().await;
             tokio::time::sleep(HELLO_GRACE).await;

@@ -366,7 +366,8 @@ async fn accept_all(
             Slot::Regular(permit, holder) => (permit, holder),
             // It stays on this runtime, where an eviction closes it at once.
             Slot::Over(overflow) => {
-                let opening = Box::pin(handshake(tls, connection, peer));
+                // Over the limit, a page waits like any other client.
+                let opening = Box::pin(handshake(tls, connection, peer, false));
                 let served = overflow.serve(opening, move |io, peer| serving(peer).run(io).boxed());
                 tokio::spawn(served.map(move |_| drop(guard)));
                 continue;
@@ -455,7 +456,7 @@ async fn admit(
     peer: Peer,
     holder: Option<Arc<Reserve>>,
 ) -> Option<(Box<dyn Stream>, Peer)> {
-    let (io, peer) = handshake(tls, connection, peer).await?;
+    let (io, peer) = handshake(tls, connection, peer, holder.is_some()).await?;
     match holder {
         Some(reserve) => Some((reserve.hold(io).await?, peer)),
         None => Some((io, peer)),
@@ -467,9 +468,10 @@ async fn handshake(
     tls: Option<Arc<Handshakes>>,
     connection: Connection,
     mut peer: Peer,
+    is_held: bool,
 ) -> Option<(Box<dyn Stream>, Peer)> {
     let io = match tls {
-        Some(tls) => tls.admit(connection.boxed(), &mut peer).await?,
+        Some(tls) => tls.admit(connection.boxed(), &mut peer, is_held).await?,
         None => connection.boxed(),
     };
     Some((io, peer))

@@ -13,7 +13,7 @@ use rustls::ServerConfig;
 use rustls::server::NoServerSessionStorage;
 use std::io;
 use std::sync::Arc;
-use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
+use tokio_rustls::LazyConfigAcceptor;
 
 /// Answers handshakes on one port.
 #[derive(Debug)]
@@ -47,6 +47,10 @@ impl Acceptor {
     }
 
     fn config(&self, trust: Option<Trust>, attempt: Arc<Attempt>) -> io::Result<ServerConfig> {
+        let mut protocols = self.credentials.alpn.clone();
+        if attempt.prefers_http1() {
+            protocols.sort_by_key(|it| it != b"http/1.1");
+        }
         let builder = self
             .credentials
             .builder(ServerConfig::builder_with_provider, &attempt)?;
@@ -61,22 +65,14 @@ impl Acceptor {
             .own()
             .ok_or_else(|| io::Error::other("there is no certificate"))?;
         let mut config = builder.with_cert_resolver(own);
-        config.alpn_protocols = self.credentials.alpn.clone();
+        config.alpn_protocols = protocols;
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(config)
     }
 
-    /// Completes the handshake of a client that has said hello, and notes in `peer` what it has proved.
-    pub async fn accept(
-        &self,
-        hello: StartHandshake<Box<dyn Stream>>,
-        peer: &mut Peer,
-    ) -> io::Result<Box<dyn Stream>> {
-        self.complete(hello, peer, Arc::default()).await
-    }
-
-    /// Runs a whole handshake. `attempt` keeps what the client has sent, also if this fails or is cancelled.
+    /// Runs a whole handshake, and notes in `peer` what the client has proved. `attempt` keeps what the client has
+    /// sent, also if this fails or is cancelled.
     pub(crate) async fn handshake(
         &self,
         stream: Box<dyn Stream>,
@@ -86,17 +82,8 @@ impl Acceptor {
         let stream = HidingIo::new(stream, attempt.clone());
         let hello = LazyConfigAcceptor::new(Default::default(), stream).await?;
         attempt.note_server_name(hello.client_hello().server_name().unwrap_or_default());
-        self.complete(hello, peer, attempt.clone()).await
-    }
-
-    async fn complete(
-        &self,
-        hello: StartHandshake<impl Stream>,
-        peer: &mut Peer,
-        attempt: Arc<Attempt>,
-    ) -> io::Result<Box<dyn Stream>> {
         let trust = self.trust();
-        let config = Arc::new(self.config(trust.clone(), attempt)?);
+        let config = Arc::new(self.config(trust.clone(), attempt.clone())?);
         let handshake = trust.map(|trust| Handshake::begin(&self.credentials, trust, Role::Client));
         let stream = hello.into_stream(config).await?;
         peer.is_secure = true;

@@ -2,6 +2,7 @@
 
 use rusd_x509::Certificate;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// See the module. Nothing in it is verified.
 #[derive(Debug, Default)]
@@ -9,6 +10,9 @@ pub(crate) struct Attempt {
     server_name: OnceLock<String>,
     hidden_server_name: OnceLock<String>,
     hosts: OnceLock<Hosts>,
+    is_browser: AtomicBool,
+    /// Whether the member holds its clients, because it does not serve yet.
+    is_held: bool,
 }
 
 /// The alternative names in the client's certificate.
@@ -19,6 +23,23 @@ pub(crate) struct Hosts {
 }
 
 impl Attempt {
+    pub(crate) fn new(is_held: bool) -> Self {
+        Self {
+            is_held,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn note_browser(&self) {
+        self.is_browser.store(true, Relaxed);
+    }
+
+    /// A member that holds its clients recognizes a request for the console only in HTTP/1. Other clients keep HTTP/2
+    /// even if they offer both, because a proxy may later send gRPC calls on the same connection.
+    pub(super) fn prefers_http1(&self) -> bool {
+        self.is_held && self.is_browser.load(Relaxed)
+    }
+
     /// The name that the client asks for, which may be empty. None until the ClientHello has arrived.
     pub(crate) fn server_name(&self) -> Option<&str> {
         let name = self.hidden_server_name.get().or(self.server_name.get());

@@ -9,7 +9,9 @@
 //!
 //! The swap is its own inverse, so both sides authenticate the bytes that the client sent. If the two steps ever
 //! disagree, the handshake fails. A connection with a valid name or with none is not changed, and uses rustls' own
-//! cipher suites. Delete this file when rustls can ignore an invalid name.
+//! cipher suites. Delete the swap when rustls can ignore an invalid name.
+//!
+//! rustls does not list the extensions of a ClientHello, so [`HidingIo`] also notes whether they are a browser's.
 
 use super::attempt::Attempt;
 use rustls::crypto::hash::{self, Hash, HashAlgorithm};
@@ -32,6 +34,7 @@ const CLIENT_HELLO: u8 = 1;
 const SERVER_NAME: [u8; 2] = [0, 0];
 /// An extension type from the range for private use.
 const HIDDEN: [u8; 2] = [0xff, 0x5e];
+const ENCRYPTED_CLIENT_HELLO: [u8; 2] = [0xfe, 0x0d];
 
 /// Splits off a field that begins with its length in `width` bytes.
 fn field(bytes: &[u8], width: usize) -> Option<(&[u8], &[u8])> {
@@ -69,6 +72,17 @@ fn invalid_name(hello: &[u8]) -> Option<&[u8]> {
     let host_name_type = [0];
     let (name, _) = field(names.strip_prefix(&host_name_type)?, 2)?;
     ServerName::try_from(name).is_err().then_some(name)
+}
+
+/// Browsers send placeholder extensions: GREASE (RFC 8701), or an encrypted ClientHello. HTTP libraries send neither
+/// by default. Any client can, so the result must never grant access.
+fn is_of_browser(hello: &[u8]) -> bool {
+    let offsets = extensions(hello).unwrap_or_default().into_iter();
+    offsets
+        .filter_map(|offset| hello.get(offset..)?.first_chunk().copied())
+        .any(|[high, low]| {
+            [high, low] == ENCRYPTED_CLIENT_HELLO || (high == low && low & 0xf == 0xa)
+        })
 }
 
 /// Handshake messages with the two extension types swapped, if the first message is a ClientHello.
@@ -134,6 +148,9 @@ impl<S: AsyncRead + Unpin> HidingIo<S> {
             self.record.extend_from_slice(part.filled());
         }
         if let [HANDSHAKE, _, _, _, _, messages @ ..] = self.record.as_mut_slice() {
+            if is_of_browser(messages) {
+                self.attempt.note_browser();
+            }
             if let Some(name) = invalid_name(messages) {
                 self.attempt.hide_server_name(name);
             }
@@ -329,6 +346,22 @@ mod tests {
                     "{name}"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn a_browser_is_recognized_by_a_placeholder_extension() {
+        for (kind, is_browser) in [
+            ([0x0a, 0x0a], true),
+            ([0xfa, 0xfa], true),
+            (ENCRYPTED_CLIENT_HELLO, true),
+            ([0x1a, 0x2a], false),
+            ([0x00, 0x0a], false),
+            (SERVER_NAME, false),
+        ] {
+            let hello = &record(kind, "a.b")[RECORD_HEADER_BYTES..];
+            assert_eq!(is_of_browser(hello), is_browser, "{kind:x?}");
+            assert!(!is_of_browser(&hello[..hello.len() - 1]));
         }
     }
 
