@@ -416,6 +416,7 @@ const ROOMS: &[Room] = &[
             "rusd-doctor",
             "rusd-json",
             "rusd-proto",
+            "rusd-state",
             "rusd-x509",
         ],
         foreign: &[

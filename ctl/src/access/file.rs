@@ -7,15 +7,13 @@ use bytes::Bytes;
 use rusd_backup_archive::KeyRange;
 use rusd_proto::request::ROOT;
 use rusd_proto::units;
+use rusd_state::policy::NAME_BYTES_MAX;
+use rusd_state::policy::address::USER_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// The members' limits on a policy's prefix or user name, and on the number of policies of each kind.
-const SUBJECT_BYTES_MAX: usize = 512;
-const USER_AT_ADDRESS_BYTES_MAX: usize = 450;
-pub const POLICIES_MAX: usize = 1_000;
 const PASSWORD_KEYS: [&str; 3] = ["password-file", "password-env", "no-password"];
 
 /// The offset of a mistake in the file, and its description.
@@ -179,16 +177,16 @@ fn subject(node: Node) -> Parsed<Subject> {
         Ok(parsed.to_canonical().to_string())
     };
     if node.0 == "quotas" {
-        return bounded(node.one_of(&["prefix"])?, SUBJECT_BYTES_MAX).map(Subject::Quota);
+        return bounded(node.one_of(&["prefix"])?, NAME_BYTES_MAX).map(Subject::Quota);
     }
     let fields = BTreeMap::from_iter(node.entries()?.map(|it| (it.0, it)));
     Ok(
         match ["prefix", "user", "address"].map(|it| fields.get(it).copied()) {
-            [Some(prefix), None, None] => Subject::PrefixLimit(bounded(prefix, SUBJECT_BYTES_MAX)?),
-            [None, Some(name), None] => Subject::UserLimit(user(name, SUBJECT_BYTES_MAX)?),
+            [Some(prefix), None, None] => Subject::PrefixLimit(bounded(prefix, NAME_BYTES_MAX)?),
+            [None, Some(name), None] => Subject::UserLimit(user(name, NAME_BYTES_MAX)?),
             [None, None, Some(ip)] => Subject::AddressLimit(address(ip)?),
             [None, Some(name), Some(ip)] => {
-                Subject::UserAtAddressLimit(user(name, USER_AT_ADDRESS_BYTES_MAX)?, address(ip)?)
+                Subject::UserAtAddressLimit(user(name, USER_BYTES_MAX)?, address(ip)?)
             }
             _ => return Err(node.fault("give either prefix, or one or both of user and address")),
         },

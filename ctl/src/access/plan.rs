@@ -7,12 +7,13 @@
 //! stores the range a second time, and the old access stays. Such a range can be narrowed only by revoking it and
 //! granting it again. Meanwhile two temporary ranges *cover* it: its first key, and the rest.
 
-use super::file::{Declared, Fault, POLICIES_MAX, Password};
+use super::file::{Declared, Fault, Password};
 use super::render::name;
 use super::state::{Access, Keys, Policy, State, Subject, merged};
 use bytes::Bytes;
 use rusd_proto::request::ROOT;
 use rusd_proto::shell;
+use rusd_state::policy::COUNT_MAX;
 use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -196,10 +197,10 @@ pub fn obstacles(now: &State, file: &Declared, prunes: bool) -> Vec<Fault> {
         .chain(wanted.policies.keys().cloned())
         .partition(Subject::is_quota);
     for (count, kind) in [(quotas.len(), "quotas"), (limits.len(), "limits")] {
-        if count > POLICIES_MAX {
+        if count > COUNT_MAX {
             found.push((
                 0,
-                format!("the cluster would have {count} {kind}: keep at most {POLICIES_MAX}"),
+                format!("the cluster would have {count} {kind}: keep at most {COUNT_MAX}"),
             ));
         }
     }

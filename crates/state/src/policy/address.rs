@@ -9,8 +9,9 @@ use rusd_proto::{Code, EtcdError};
 
 const ADDRESS_TAG: &str = "rusd:address=";
 const USER_TAG: &str = ",user=";
-/// With the longest address, the reserved name still fits the bound on any name.
-const USER_BYTES_MAX: usize = 450;
+/// The maximum length of a user name beside an address. With the longest address, the reserved name still fits the
+/// bound on any name.
+pub const USER_BYTES_MAX: usize = 450;
 
 fn stored_name(address: IpAddr, user: &str) -> String {
     let tag = if user.is_empty() { "" } else { USER_TAG };

@@ -29,7 +29,7 @@ use rusd_storage::engine::{Engine, Tree, WriteBatch};
 
 use crate::error::StateError;
 
-pub use validate::validate;
+pub use validate::{NAME_BYTES_MAX, validate};
 
 /// The key of the `rusdpb.PolicyRecord` in the auth tree. It is absent while there is no policy.
 pub const RECORD: &[u8] = b"policies";

@@ -4,7 +4,7 @@ use rusd_proto::rusdpb::policy_change::Kind;
 use rusd_proto::{Code, EtcdError};
 
 /// The maximum length of a prefix or a user name.
-const NAME_BYTES_MAX: usize = 512;
+pub const NAME_BYTES_MAX: usize = 512;
 
 /// Checks a change without regard to the existing policies.
 pub fn validate(change: &Kind) -> Result<(), EtcdError> {
