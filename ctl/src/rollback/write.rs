@@ -15,10 +15,24 @@ use futures_util::future::join_all;
 use prost::Message;
 use rusd_proto::etcdserverpb as pb;
 use rusd_proto::mvccpb::KeyValue;
+use std::time::{Duration, Instant};
 
 /// Bounds on the changes in flight.
-const BATCH_KEYS: usize = 128;
+const BATCH_KEYS_MIN: usize = 128;
+const BATCH_KEYS_MAX: usize = 2_048;
 const BATCH_BYTES: usize = 2 << 20;
+/// How long a batch should take. The guard checks only between batches, and no request should come near its timeout.
+const BATCH_ROUND_TRIPS: u32 = 8;
+const BATCH_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The keys of the next batch. It grows only while the time goes into the distance, so a cluster that is near, busy
+/// or rate-limited gets no longer queue.
+fn next_batch_keys(keys: usize, took: Duration, round_trip: Duration) -> usize {
+    let wanted = BATCH_TIME_MAX.min(round_trip * BATCH_ROUND_TRIPS);
+    let fitting = keys as u128 * wanted.as_micros() / took.as_micros().max(1);
+    let fitting = usize::try_from(fitting).unwrap_or(usize::MAX);
+    fitting.min(2 * keys).clamp(BATCH_KEYS_MIN, BATCH_KEYS_MAX)
+}
 
 /// The revision of a key that still is as the plan found it, which is 0 for an absent one.
 async fn unchanged_revision(
@@ -117,6 +131,7 @@ impl Writer<'_, '_> {
     /// Reads the whole file, and writes the changes that pass the test.
     fn write(&mut self, test: impl Fn(&Entry) -> bool) -> Result<()> {
         let (prefix, mut batch, mut bytes) = (self.file.header.prefix.clone(), Vec::new(), 0);
+        let mut keys_max = BATCH_KEYS_MIN;
         let mut flush = |cluster: &mut Cluster, batch: &mut Vec<Entry>| {
             let Some(guard) = self.guard.as_mut().filter(|_| !batch.is_empty()) else {
                 return write_batch(cluster, batch, self.is_new_plan);
@@ -130,10 +145,13 @@ impl Writer<'_, '_> {
                 (bytes, self.done) = (bytes + entry.encoded_len(), self.done + 1);
                 batch.push(entry);
             }
-            if batch.len() == BATCH_KEYS || bytes >= BATCH_BYTES {
+            if batch.len() >= keys_max || bytes >= BATCH_BYTES {
+                let (keys, started) = (batch.len(), Instant::now());
                 flush(self.cluster, &mut batch)?;
+                let took = started.elapsed();
                 // After a failure, only an endpoint that has this revision may continue.
                 current(self.cluster, &prefix)?;
+                keys_max = next_batch_keys(keys, took, started.elapsed().saturating_sub(took));
                 self.cluster.show_progress("processed", self.done);
                 bytes = 0;
             }
@@ -190,4 +208,29 @@ pub fn all(
         writer.watch()?;
     }
     writer.write(|it| !is_early(it) && !shrinks(it))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_distance_makes_a_batch_grow() {
+        let ms = Duration::from_millis;
+        for (case, keys, took, round_trip, next) in [
+            ("near", 128, 12, 1, 128),
+            ("distant", 128, 45, 30, 256),
+            ("distant, and nearly busy", 1_000, 200, 30, 1_200),
+            ("distant and fast", 2_048, 40, 30, 2_048),
+            ("newly rate-limited", 2_048, 20_000, 30, 128),
+            ("a read that has waited", 1_024, 2_000, 5_000, 512),
+            ("large values", 2, 0, 30, 128),
+        ] {
+            assert_eq!(
+                next_batch_keys(keys, ms(took), ms(round_trip)),
+                next,
+                "{case}"
+            );
+        }
+    }
 }
