@@ -215,7 +215,7 @@ impl Search {
 
     fn print_table(&self, out: &mut Output) -> Result<()> {
         let row = |revision: &str, operation: &str, size: &str, key: &str| {
-            format!("{revision:<12}{operation:<11}{size:<11}{key}\n")
+            format!("{revision:<11} {operation:<11}{size:<11}{key}\n")
         };
         out.text(&row("REVISION", "OPERATION", "SIZE", "KEY"));
         for change in &self.changes {
