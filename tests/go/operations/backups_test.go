@@ -76,6 +76,9 @@ func (s *hosts) setUpBackup() {
 
 func (s *hosts) undelete() {
 	contains(s.t, s.follow("Find the deletion", 2), "DELETE\t/app/a")
+	const who = "Who changed a key"
+	history := strings.Replace(h.Chapters("guides/undelete.md")[who][who][0], "/app/color", "/app/a", 1)
+	contains(s.t, s.run(2, history), "DELETE\t/app/a")
 	const write = "Write the keys back"
 	s.steps[write] = []string{"exec <<<y", s.steps[write][0]}
 	contains(s.t, s.follow(write, 2), "Wrote 1 of 1 keys.")
@@ -87,6 +90,7 @@ func (s *hosts) restoreTime() {
 	s.follow("Prepare each shell", 1)
 	s.steps[shellSetup] = append([]string{"set -euo pipefail"}, s.steps["Prepare each shell"]...)
 	contains(s.t, s.follow("List the times that can be restored", 1), "timeline 1: revision ")
+	contains(s.t, s.follow("Find the bad write", 1), "DELETE\t/app/a")
 	contains(s.t, s.follow("Try the time", 1), "/app/a\nfirst\n")
 	contains(s.t, s.restoreAll("restore-2", "Restore each member", "Check the cluster and its backup"), "from timeline 2.")
 }

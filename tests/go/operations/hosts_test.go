@@ -49,8 +49,8 @@ func newHosts(t *testing.T) *hosts {
 	s := &hosts{t: t, home: t.TempDir(), network: namespace.NewNetwork(t), netns: map[int]string{}, steps: h.Chapter{}}
 	for _, chapter := range runbookChapters() {
 		for heading, blocks := range chapter {
-			if s.steps[heading] != nil {
-				t.Fatalf("two runbooks have commands under %q", heading)
+			if s.steps[heading] != nil && !slices.Equal(s.steps[heading], blocks) {
+				t.Fatalf("two runbooks have different commands under %q", heading)
 			}
 			s.steps[heading] = blocks
 		}

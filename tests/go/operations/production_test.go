@@ -77,6 +77,34 @@ func (s *hosts) checkProduction() {
 	contains(s.t, s.run(1, "curl -fsS http://$HOST:2381/metrics"), "rusd_tls_expiry_timestamp_seconds")
 	contains(s.t, s.run(1, `grep 'starting an etcd server' "$ROOT/log"`), `"auto-compaction-retention":"1h`)
 	s.run(1, "retry rusdutl backup verify file:///mnt/backup/rusd --backup-identity /etc/rusd/backup.key")
+	s.admitAndCutOffApplication()
+}
+
+// admitAndCutOffApplication gives a certificate a user, and then stops that client as docs/guides/isolation.md says.
+func (s *hosts) admitAndCutOffApplication() {
+	s.set("APP", "shop")
+	s.set("ROLE", "shop")
+	s.follow("Issue an application's certificate", 1)
+	contains(s.t, s.follow("Create the application's user", 1), "Role shop is granted to user shop")
+	const asShop = "ETCDCTL_CERT=shop.crt ETCDCTL_KEY=shop.key etcdctl --endpoints $HOST:2379 "
+	refused := func(command string) {
+		s.t.Helper()
+		_, err := s.try(1, asShop+command)
+		contains(s.t, err, "permission denied")
+	}
+	refused("get /app/a")
+	lease := strings.Fields(s.run(1, asShop+"lease grant 3600"))[1]
+	s.run(1, asShop+"put /shop/a admitted --lease "+lease)
+	s.run(1, asShop+"watch /shop/a --rev 1 >shop.watched 2>&1 &")
+	watched := func() string { return read(filepath.Join(s.home, "shop.watched")) }
+	await(s.t, "admitted", watched)
+
+	const cutOff = "Cutting off a client"
+	page := h.Chapters("guides/isolation.md")
+	s.run(1, page[connecting][connecting][0]+"\n"+page[cutOff][cutOff][0])
+	await(s.t, "permission denied", watched)
+	refused("put /shop/a refused")
+	refused("lease keep-alive --once " + lease)
 }
 
 func (s *hosts) rotateCA() {

@@ -141,6 +141,7 @@ func TestRegionalFailover(t *testing.T) {
 		for _, chapter := range h.Chapters("guides/regions.md") {
 			maps.Copy(page, chapter)
 		}
+		delete(page, shellSetup)
 		maps.Copy(s.steps, page)
 		region := s.network.AddRegion(regionsApart)
 		if testing.Short() {
@@ -196,7 +197,7 @@ func TestRegionalFailover(t *testing.T) {
 				s.follow("Add the new member", n)
 			}
 			voters = []int{6, 5, standbyHost}
-			s.follow("Regain three voters", standbyHost)
+			s.follow("Check the three voters", standbyHost)
 			s.expect("first", voters...)
 		}
 
@@ -242,7 +243,7 @@ func TestRegionalFailover(t *testing.T) {
 			t.Errorf("the way back has kept %d of %d and %d of %d keys", before, survived, since, after.acknowledged.Load())
 		}
 		for heading := range page {
-			if !slices.Contains(s.followed, heading) && (!testing.Short() || heading != "Regain three voters") {
+			if !slices.Contains(s.followed, heading) && (!testing.Short() || heading != "Check the three voters") {
 				t.Errorf("the commands under %q were not run", heading)
 			}
 		}

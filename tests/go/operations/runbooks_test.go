@@ -18,6 +18,8 @@ import (
 const (
 	// shellSetup is the chapter whose commands come before each step.
 	shellSetup = "Preparing the shell"
+	// connecting is the chapter that sets the endpoints, on the pages whose commands have none.
+	connecting = "Connecting to the cluster"
 	// production is the chapter whose commands are in docs/guides/production.md.
 	production = "A complete configuration"
 )
@@ -33,7 +35,7 @@ func runbookChapters() map[string]h.Chapter {
 		"runbooks", "bootstrap", "new-address", "rotating-the-ca", "quorum-loss", "full-quota", "upgrading",
 	} {
 		for title, chapter := range h.Chapters("guides/" + page + ".md") {
-			if len(chapter) > 0 {
+			if len(chapter) > 0 && (title != shellSetup || page == "runbooks") {
 				chapters[page+": "+title] = chapter
 			}
 		}
@@ -98,6 +100,30 @@ func TestRunbooks(t *testing.T) {
 	for chapter := range untested {
 		t.Errorf("the chapter %q has no test", chapter)
 	}
+}
+
+// A page repeats the steps that its reader should not have to look up. The other tests run the originals.
+func TestRepeatedCommandsEqualTheirOriginals(t *testing.T) {
+	t.Parallel()
+	compare := func(page, chapter, heading, original string) {
+		if got := strings.Join(h.Chapters("guides/" + page + ".md")[chapter][heading], "\n"); got != original {
+			t.Errorf("%s.md has under %q:\n%s\nexpected:\n%s", page, heading, got, original)
+		}
+	}
+	// The copies are for an interactive shell, so they lack the first line, which sets its options.
+	_, shell, _ := strings.Cut(h.Chapters("guides/runbooks.md")[shellSetup][shellSetup][0], "\n")
+	for _, page := range []string{"production", "snapshots"} {
+		compare(page, shellSetup, shellSetup, shell)
+	}
+	withoutCluster, _, _ := strings.Cut(shell, "\nCLUSTER=")
+	for _, page := range []string{"replacing", "quorum-loss", "full-quota", "undelete", "regions"} {
+		compare(page, shellSetup, shellSetup, withoutCluster)
+	}
+	for _, page := range []string{"rusdctl", "access", "rollback"} {
+		compare(page, connecting, connecting, h.Chapters("guides/isolation.md")[connecting][connecting][0])
+	}
+	const add = "Add the new member"
+	compare("regions", "Failing over", add, h.Chapters("guides/replacing.md")["By hand"][add][0])
 }
 
 func (s *hosts) bootstrap(list string) {
