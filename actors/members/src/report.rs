@@ -81,8 +81,9 @@ pub fn removed(by: Option<MemberId>) {
         "{REMOVED}"
     );
     tracing::warn!(
-        remedy = "delete the directory and add the member again. If it has the newest data, keep it instead: \
-                  rusdutl can export it, and --force-new-cluster can start it once all other members are stopped",
+        remedy = "move the directory aside and add the member again. If the cluster was forced, the directory may have \
+                  writes that the cluster lacks: save them with `rusdutl snapshot export`. Do not force this member \
+                  while another cluster is in use, because that can stop the other cluster",
         "data-dir used by this member must be removed"
     );
 }

@@ -52,6 +52,7 @@ impl Answer {
 pub fn already_bootstrapped(member: MemberId) -> String {
     format!(
         "member {member} has already been bootstrapped, but its data directory is empty, so it has lost its votes and \
-         its Raft log. Restore its data directory, or remove it from the cluster and add it again"
+         its Raft log. If its volume is not mounted, mount it. Otherwise remove the member from the cluster and add \
+         it again. Do not start it from a backup or an older copy, because that can lose acknowledged writes"
     )
 }

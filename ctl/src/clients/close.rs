@@ -2,49 +2,59 @@
 
 use super::members::{Responses, Selection};
 use crate::{Result, text};
-use rusd_proto::rusdpb::DisconnectResponse;
+use rusd_proto::rusdpb::{DisconnectResponse, Limit};
 use rusd_proto::shell;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-/// The commands that limit the clients whose connections were closed.
+/// The commands that limit the clients whose connections were closed. `limit set` replaces a limit, and could so raise
+/// it. A client that has one of the `limits` therefore gets no command.
 fn limit_commands(
     responses: &Responses<DisconnectResponse>,
     selection: &Selection,
+    limits: &[Limit],
 ) -> BTreeSet<String> {
     let mut commands = BTreeSet::new();
-    let mut add = |flag, name: &String, rest: &str| {
-        let name = shell::word(name);
-        commands.insert(format!(
-            "rusdctl limit set --{flag}={name}{rest} --requests-per-second=100"
-        ))
+    let mut add = |user: &str, address: &str| {
+        let is_its_limit = |it: &Limit| it.user == user && it.address == address;
+        if !limits.iter().any(is_its_limit) {
+            let flags = [("user", user), ("address", address)].into_iter();
+            let flags = flags.filter(|it| !it.1.is_empty());
+            let flags = flags.map(|(flag, name)| format!(" --for-{flag}={}", shell::word(name)));
+            commands.insert(format!(
+                "rusdctl limit set{} --requests-per-second=100",
+                String::from_iter(flags)
+            ));
+        }
     };
     // The other clients of a user were not closed, so they are not limited either.
     let with_port = selection.address.parse::<SocketAddr>().map(|it| it.ip());
     let address = with_port.or_else(|_| selection.address.parse());
-    let at_address = address.map_or(String::new(), |it| format!(" --for-address={it}"));
+    let at_address = address.map_or(String::new(), |it| it.to_canonical().to_string());
     for response in responses.iter().flat_map(|it| &it.1) {
         // A connection can carry other users too.
         let is_meant = |it: &&String| selection.user.is_empty() || **it == selection.user;
         for user in response.users.iter().filter(is_meant) {
-            add("for-user", user, &at_address);
+            add(user, &at_address);
         }
         for address in &response.addresses {
-            add("for-address", address, "");
+            add("", address);
         }
     }
     commands
 }
 
-/// Also returns whether every member has responded.
+/// Also returns whether every member has responded. `limits` is None if the cluster's rate limits are unknown.
 pub fn output(
     responses: Responses<DisconnectResponse>,
     selection: &Selection,
+    limits: Option<&[Limit]>,
     is_json: bool,
 ) -> Result<(String, bool)> {
     let is_complete = responses.iter().all(|it| it.1.is_ok());
-    let commands = limit_commands(&responses, selection);
+    let commands = limits.map(|limits| limit_commands(&responses, selection, limits));
+    let commands = commands.unwrap_or_default();
     if is_json {
         let members = responses.iter().map(|(name, it)| {
             json!({"name": name, "closed": it.as_ref().ok().map(|it| it.closed), "error": it.as_ref().err()})
@@ -63,7 +73,11 @@ pub fn output(
         .flat_map(|it| &it.1)
         .any(|it| it.closed > 0)
     {
-        output += "\nClients reconnect by themselves. To slow this one down, set a limit with `rusdctl limit set`.\n";
+        output += "\nClients reconnect by themselves. ";
+        output += match commands.is_empty() {
+            true => "`rusdctl limit list` shows the rate limits that slow them down.\n",
+            false => "To slow this one down, set a limit with `rusdctl limit set`.\n",
+        };
         output.extend(
             commands
                 .iter()
@@ -94,11 +108,26 @@ mod tests {
         ];
         for address in ["192.0.2.7", "192.0.2.7:4711"] {
             let (user, address) = ("a b".into(), address.into());
-            let commands = limit_commands(&responses, &Selection { user, address });
+            let commands = limit_commands(&responses, &Selection { user, address }, &[]);
             let narrow = "rusdctl limit set --for-user='a b' --for-address=192.0.2.7 --requests-per-second=100";
             assert!(commands.contains(narrow), "{commands:?}");
         }
-        let (text, is_complete) = output(responses, &Selection::default(), false).unwrap();
+        let all = Selection::default();
+        let limits = [("a b", ""), ("", "192.0.2.1"), ("eve\x1b[2J", "192.0.2.7")];
+        let limits = limits.map(|(user, address)| Limit {
+            user: user.into(),
+            address: address.into(),
+            ..Limit::default()
+        });
+        let unlimited = Vec::from_iter(limit_commands(&responses, &all, &limits));
+        assert!(
+            matches!(&unlimited[..], [only] if only.contains("eve")),
+            "{unlimited:?}"
+        );
+        let (unknown, _) = output(responses.clone(), &all, None, false).unwrap();
+        assert!(!unknown.contains("limit set"), "{unknown}");
+
+        let (text, is_complete) = output(responses, &all, Some(&[]), false).unwrap();
         for part in [
             "m1      3\n",
             "m2      unknown: refused\n",

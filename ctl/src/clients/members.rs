@@ -3,9 +3,11 @@
 use crate::Result;
 use crate::client::{Client, Connection, Url, member_name};
 use rusd_proto::etcdserverpb::{Member, ResponseHeader};
+use rusd_proto::rusdpb::policy_client::PolicyClient;
 use rusd_proto::rusdpb::usage_client::UsageClient;
 use rusd_proto::rusdpb::{
-    ConnectionsRequest, DisconnectRequest, DisconnectResponse, OpenConnection,
+    ConnectionsRequest, DisconnectRequest, DisconnectResponse, Limit, LimitListRequest,
+    OpenConnection,
 };
 
 /// The most connections that a member returns at once.
@@ -109,6 +111,14 @@ impl Members<'_> {
             }
         })
         .await
+    }
+
+    /// The rate limits, as the first member knows them without a quorum. None if it gives no list.
+    pub async fn limits(&self) -> Option<Vec<Limit>> {
+        let request = self.client.request(LimitListRequest { serializable: true });
+        let mut service = PolicyClient::new(self.first.channel.clone());
+        let list = self.client.call(service.limit_list(request)).await.ok()?;
+        Some(list.limits.into_iter().filter_map(|it| it.limit).collect())
     }
 
     pub async fn disconnect(&self, selection: &Selection) -> Result<Responses<DisconnectResponse>> {

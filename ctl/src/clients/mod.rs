@@ -94,6 +94,7 @@ pub async fn run(args: &ArgMatches) -> Result<(Vec<u8>, ExitCode)> {
         Some(_) => close::output(
             members.disconnect(&selection).await?,
             &selection,
+            members.limits().await.as_deref(),
             settings.json,
         )?,
         None => {

@@ -79,11 +79,13 @@ impl View {
 
     fn draw(&self, frame: &mut Frame<'_>) {
         let (sample, width) = (&self.sample, frame.area().width.into());
-        let [members, prefixes, clients, keys, help] = Layout::vertical([
+        let note = tables::note(sample);
+        let [members, prefixes, clients, keys, note_area, help] = Layout::vertical([
             Constraint::Length(sample.members.len() as u16 + 1),
             Constraint::Fill(3),
             Constraint::Fill(2),
             Constraint::Fill(2),
+            Constraint::Length(note.is_some().into()),
             Constraint::Length(1),
         ])
         .areas(frame.area());
@@ -98,6 +100,7 @@ impl View {
             None,
         );
         draw_table(frame, keys, &tables::hot_keys(sample, width), None);
+        frame.render_widget(Line::from(note.unwrap_or_default()), note_area);
         frame.render_widget(Line::from(HELP).dim(), help);
     }
 
@@ -234,6 +237,19 @@ mod tests {
             }
         }
         assert_eq!(screen(&view, 1, 1).chars().count(), 1);
+    }
+
+    #[test]
+    fn rates_that_include_rejections_say_so() {
+        let mut view = view();
+        for rejections in [0.0, 5.0] {
+            let traffic = view.sample.members[1].traffic.as_mut().unwrap();
+            traffic.rejections_per_second = rejections;
+            for shown in [screen(&view, 80, 24), tables::text(&view.sample, false, 80)] {
+                let has_note = shown.contains("WRITE/S include the rejected requests.");
+                assert_eq!(has_note, rejections > 0.0, "{shown}");
+            }
+        }
     }
 
     #[test]

@@ -135,14 +135,23 @@ pub fn hot_keys(sample: &Sample, width: usize) -> String {
     table(&rows, &["EVENT/S"], width)
 }
 
-/// All four tables.
+/// The rates of prefixes and keys have no column for rejections, so without this line a limit would seem to fail.
+pub fn note(sample: &Sample) -> Option<&'static str> {
+    let mut traffic = sample.members.iter().filter_map(|it| it.traffic);
+    traffic
+        .any(|it| it.rejections_per_second > 0.0)
+        .then_some("REQ/S, READ/S and WRITE/S include the rejected requests.")
+}
+
+/// All four tables, and any note.
 pub fn text(sample: &Sample, has_connections: bool, width: usize) -> String {
     let clients = clients(sample, has_connections, width);
-    [
+    let mut parts = vec![
         members(sample, width),
         prefixes(sample, width),
         clients,
         hot_keys(sample, width),
-    ]
-    .join("\n")
+    ];
+    parts.extend(note(sample).map(|note| format!("{note}\n")));
+    parts.join("\n")
 }

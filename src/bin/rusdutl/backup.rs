@@ -236,7 +236,7 @@ fn restore_directory(args: Args<'_>) -> Result {
                     absolute time"
             .into());
     }
-    cluster.restore(args, Path::new(&location.to_string()), |dir, scratch| {
+    cluster.restore(args, None, |dir, scratch| {
         let mut archive = open(args, store, scratch)?;
         let bytes = archive.bytes_to(target, timeline)?;
         let restored = with_progress("replaying", Some(bytes), |progress| {

@@ -80,7 +80,8 @@ fn restore_source(args: Args<'_>) -> Result {
         return Err("all members must start with the same data, and the directories of two members may differ: make a \
             snapshot of one with `rusdutl snapshot export`, and restore that everywhere".into());
     }
-    cluster.restore(args, args.get::<PathBuf>("SOURCE")?, |dir, scratch| {
+    let path: &PathBuf = args.get("SOURCE")?;
+    cluster.restore(args, Some(path), |dir, scratch| {
         Ok((source.load(dir.engine(), scratch)?, cluster.bump))
     })
 }
@@ -121,11 +122,11 @@ impl NewCluster {
     }
 
     /// Creates this member's data directory. `load` fills its engine, and may use the directory that it is given. It
-    /// also returns the bump for that source.
+    /// also returns the bump for that source. The restore of a `snapshot` logs what `etcdutl` logs.
     pub fn restore(
         &self,
         args: Args<'_>,
-        source: &Path,
+        snapshot: Option<&Path>,
         load: impl FnOnce(&Restoring, &Path) -> Result<(StateMachine, Bump)>,
     ) -> Result {
         let (members, cluster, own) = (self.members.clone(), self.cluster, self.own);
@@ -133,10 +134,14 @@ impl NewCluster {
         let options = EngineOptions::new(*args.get("storage-engine")?);
         let dir = Restoring::begin(path, wal_dir, &options)?;
         let map_bytes = args.optional("initial-memory-map-size").copied();
-        let logged = events::restore_fields(source, path, wal_dir, map_bytes);
-        events::info("restoring snapshot", &logged);
+        let logged = snapshot.map(|it| events::restore_fields(it, path, wal_dir, map_bytes));
+        if let Some(logged) = &logged {
+            events::info("restoring snapshot", logged);
+        }
         let filled = load(&dir, &path.join("member")).and_then(|(machine, bump)| {
-            events::info("Trimming membership information from the backend...", &[]);
+            if logged.is_some() {
+                events::info("Trimming membership information from the backend...", &[]);
+            }
             let (keys, amount) = (
                 count_keys(machine.keys()),
                 bump.amount(machine.keys().revision()),
@@ -155,11 +160,13 @@ impl NewCluster {
         with_progress("syncing", None, |_| {
             dir.finish(cluster, own, members.clone(), standing.applied, &old)
         })?;
-        if amount > 0 {
-            events::bumped(standing.revision.0, amount);
+        if let Some(logged) = &logged {
+            if amount > 0 {
+                events::bumped(standing.revision.0, amount);
+            }
+            events::added_members(cluster, members);
+            events::info("restored snapshot", logged);
         }
-        events::added_members(cluster, members);
-        events::info("restored snapshot", &logged);
 
         let (revision, path) = (standing.revision, path.display());
         let fields = [
@@ -228,12 +235,17 @@ impl SnapshotFile {
         let (path, dir, keys) = (&self.0, self.dir(), count_keys(machine.keys()));
         let create = || tempfile::NamedTempFile::with_prefix_in("rusdutl-", dir);
         let mut file = rusd_command_line::delete_at_signal(None, create).map_err(at(dir))?;
-        let rewritten_bytes = write_snapshot(machine, args.optional("target-version"), &mut file)?;
+        let etcd_version = args.optional("target-version");
+        let rewritten_bytes = write_snapshot(machine, etcd_version, &mut file)?;
         file.as_file().sync_all().map_err(at(path))?;
         let file = file.persist_noclobber(path).map_err(at(path))?;
         let bytes = file.metadata()?.len();
         File::open(dir)?.sync_all().map_err(at(dir))?;
-        events::info(&Need::of(bytes, rewritten_bytes).advice(), &[]);
+        // The quota matters if the file is meant for etcd, or if etcd's default is too small.
+        let need = Need::of(bytes, rewritten_bytes);
+        if etcd_version.is_some() || need.exceeds(0).is_some() {
+            events::info(&need.advice(), &[]);
+        }
         let said = format!("saved {keys} keys to {} ({})", path.display(), size(bytes));
         let fields = [Field::new(KEYS, keys), Field::bytes(SIZE, bytes)];
         print(args, &fields, Some(said))

@@ -98,6 +98,16 @@ func TestRusdutlLogsWhatEtcdutlLogs(t *testing.T) {
 	}
 }
 
+func TestOnlyAnExportForEtcdNamesItsQuota(t *testing.T) {
+	m := rusd.start(t, "")
+	file, dir := m.save(t), t.TempDir()
+	for _, flags := range [][]string{nil, {"--target-version=3.6"}} {
+		args := append([]string{"snapshot", "export", file, fmt.Sprint(dir, "/", len(flags))}, flags...)
+		printed := string(h.Need(exec.CommandContext(t.Context(), rusd.tool, args...).CombinedOutput())(t))
+		equal(t, printed, strings.Contains(printed, "etcd needs a --quota-backend-bytes"), flags != nil)
+	}
+}
+
 func TestMistakesAreRefused(t *testing.T) {
 	m := rusd.start(t, "")
 	file, dir := m.save(t), t.TempDir()

@@ -121,6 +121,12 @@ func TestRootSeesAndClosesTheConnectionsOfOneClient(t *testing.T) {
 	if printed := g.expect(m[0], 0, "limit set --for-user=app"+rate+with(root)); strings.Contains(printed, "Warning") {
 		t.Fatal(printed)
 	}
+	// The advice would replace that limit.
+	conn, ctx = logIn(m[1], "app")
+	watchAs(ctx, t, conn, 1)
+	if printed := g.expect(m[0], 0, "clients close --for-user=app"+with(root), "m2 1", "rusdctl limit list"); strings.Contains(printed, "limit set") {
+		t.Fatal(printed)
+	}
 	// A connection that has made no call has only the name of its certificate, which no limit counts.
 	idle := h.Need(h.DialTLS(m[1].Addr, ca.Issue(t, "idle").Client()))(t)
 	defer idle.Close()

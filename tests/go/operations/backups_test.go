@@ -92,6 +92,11 @@ func (s *hosts) restoreTime() {
 	contains(s.t, s.follow("List the times that can be restored", 1), "timeline 1: revision ")
 	contains(s.t, s.follow("Find the bad write", 1), "DELETE\t/app/a")
 	contains(s.t, s.follow("Try the time", 1), "/app/a\nfirst\n")
+	// etcdutl has no such command, so no script expects its log.
+	const restore = "rusdutl backup restore file:///mnt/backup/rusd --backup-identity /etc/rusd/backup.key --data-dir spare 2>&1"
+	if printed := s.run(1, restore); strings.Contains(printed, "\tinfo\t") {
+		s.t.Errorf("the restore logs:\n%s", printed)
+	}
 	contains(s.t, s.restoreAll("restore-2", "Restore each member", "Check the cluster and its backup"), "from timeline 2.")
 }
 

@@ -211,6 +211,7 @@ func TestRegionalFailover(t *testing.T) {
 			if served(n) != 1 {
 				t.Errorf("m%d has served beside the forced member", n)
 			}
+			contains(t, read(s.root(n)+"/log"), "rusdutl snapshot export", "Do not force this member")
 		}
 		s.follow("Retire the old members", 1, 2, 3)
 		if !testing.Short() {

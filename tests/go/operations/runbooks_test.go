@@ -182,6 +182,9 @@ func (s *hosts) requireCertificates() {
 
 func (s *hosts) replaceMember() {
 	s.kill(3)
+	s.run(3, "mv /var/lib/rusd/data /var/lib/rusd/lost; systemctl start --no-block rusd")
+	await(s.t, "add it again. Do not start it from a backup", func() string { return read(s.root(3) + "/log") })
+	s.kill(3)
 	s.set("OLD", "m9")
 	_, err := s.try(1, strings.Join(s.steps["Remove the old member"], "\n"))
 	contains(s.t, err, "no member is named m9")
