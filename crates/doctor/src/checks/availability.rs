@@ -203,9 +203,14 @@ pub fn quorum(cluster: &Observed<'_>, found: &mut Findings) {
         ),
     };
     let repair = || {
-        let failed = cluster
-            .voters()
-            .filter(|it| !it.is_healthy() && !cluster.is_unknown(it));
+        // If the silent voters explain the lost quorum, the others are unhealthy only for lack of a leader.
+        let failed = || {
+            cluster
+                .voters()
+                .filter(|it| !it.is_healthy() && !cluster.is_unknown(it))
+        };
+        let silent = failed().filter(|it| it.probe.is_err()).count();
+        let failed = failed().filter(|it| it.probe.is_err() || voters - silent >= quorum);
         format!("Start, reconnect or repair {}.", names(failed))
     };
     let sick = names(cluster.members.iter().filter(|it| sickness::is_sick(it)));

@@ -259,8 +259,8 @@ pub fn proof(cluster: &Observed<'_>, found: &mut Findings) {
             format!("A restore matched the cluster {ago} ago, and took {took}.")
         }
     };
-    let remedy =
-        "Run `rusdctl backup now --prove`, which uploads a new base snapshot and restores it.";
+    let remedy = "Run `rusdctl backup now --prove`, which uploads a new base snapshot and restores it. \
+         The members must run rusd 2.1 or later.";
     // A member lists the archive after its failure. So a proof that it has not seen yet has come later.
     let has_failed = |it| is_set(it, "rusd_backup_proof_failed") && latest(it) >= latest(best);
     if let Some(member) = members().find(|it| has_failed(*it)) {

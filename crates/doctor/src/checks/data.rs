@@ -36,11 +36,11 @@ pub fn alarms(cluster: &Observed<'_>, found: &mut Findings) {
     for (alarm, id) in raised(cluster) {
         let member = cluster.members.iter().find(|it| it.listed.id == id);
         let name = member.map_or_else(|| format!("member {id:x}"), |it| it.name());
-        let remedy = match alarm {
-            "NOSPACE" => {
-                "Delete keys, compact, and defragment etcd members, or raise --quota-backend-bytes. \
-                 If a full disk raised it, make room there instead."
-            }
+        let remedy: &str = match alarm {
+            "NOSPACE" => &format!(
+                "{} If a full disk raised the alarm, make room there instead.",
+                super::MAKE_ROOM
+            ),
             "CORRUPT" => REPLACE,
             _ => "Find the cause in the member's log.",
         };

@@ -112,6 +112,9 @@ impl Findings {
 const NO_QUORUM: &str =
     "\"No quorum\" in docs/guides/cluster.md lists the causes and their remedies.";
 
+const MAKE_ROOM: &str = "Delete keys and compact, or raise --quota-backend-bytes: see docs/guides/full-quota.md. \
+    If a member runs etcd, also defragment it.";
+
 type Check = fn(&Observed<'_>, &mut Findings);
 
 const CHECKS: [(&str, Check); 28] = [

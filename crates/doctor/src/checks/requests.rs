@@ -260,7 +260,8 @@ pub fn errors(cluster: &Observed<'_>, found: &mut Findings) {
             found.add(
                 Level::Warning,
                 format!("On {name}, {methods} failed {}.", period(recent.seconds)),
-                "Resolve the other findings first. The clients' logs have the full errors.",
+                "If you have just removed the cause, run again in a minute. Otherwise resolve any other findings \
+                 first. The clients' logs have the full errors.",
             );
         }
         if recent.has_refusals() {

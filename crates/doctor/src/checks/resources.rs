@@ -40,9 +40,7 @@ pub fn quota(cluster: &Observed<'_>, found: &mut Findings) {
             };
             let remedy = match status.db_size_in_use < status.db_size / 2 {
                 true => "Run `etcdctl defrag` on the member: most of its database is free space.",
-                false => {
-                    "Delete keys, compact, and defragment etcd members, or raise --quota-backend-bytes."
-                }
+                false => super::MAKE_ROOM,
             };
             found.add(
                 level,

@@ -71,3 +71,32 @@ fn logins_fail_only_while_authentication_is_enabled() {
         );
     }
 }
+
+fn remedy(cluster: &Cluster, check: &str) -> String {
+    let findings = diagnose(cluster).findings.into_iter();
+    let found = findings.filter(|it| it.check == check && it.level == Blocker);
+    found.filter_map(|it| it.remedy).collect()
+}
+
+#[test]
+fn the_survivor_of_a_lost_quorum_needs_no_repair() {
+    let mut cluster = healthy(3);
+    stop(&mut cluster, 2);
+    stop(&mut cluster, 3);
+    cluster.list_is_current = false;
+    probe(&mut cluster, 1).health = Err("etcdserver: no leader".into());
+    let remedy = remedy(&cluster, "quorum");
+    assert!(remedy.contains("repair m2, m3."), "{remedy}");
+}
+
+#[test]
+fn a_full_quota_names_its_runbook() {
+    let mut cluster = healthy(3);
+    let status = &mut probe(&mut cluster, 2).status;
+    status.db_size = status.db_size_quota;
+    status.db_size_in_use = status.db_size;
+    status.errors.push("memberID:2 alarm:NOSPACE".into());
+    for check in ["alarms", "quota"] {
+        assert!(remedy(&cluster, check).contains("full-quota.md"), "{check}");
+    }
+}
