@@ -70,7 +70,12 @@ impl Operations {
                 log.reopen();
             }
             match tokio::task::spawn_blocking(rusd_settings::load_again).await {
-                Ok(Ok(config)) => apply(&config, &mut self.in_force, &tuner),
+                Ok(Ok((config, warnings))) => {
+                    for warning in warnings.iter().filter(|it| !it.is_routine) {
+                        warn!("{warning}");
+                    }
+                    apply(&config, &mut self.in_force, &tuner);
+                }
                 Ok(Err(error)) => {
                     error!(%error, "cannot reload the configuration; keeping the current settings")
                 }

@@ -12,6 +12,7 @@
 //! A value in `rusd.toml` that equals the default counts as not given: the documented file lists every key at its
 //! default, and starting with it is the same as starting without.
 
+use super::changes::RELOADABLE;
 use super::cli::GivenFlag;
 use super::error::ConfigError;
 use super::flags::{self, CONFIG_FILE_FLAG, CONFIG_FLAG};
@@ -216,8 +217,47 @@ fn apply(
             }
             _ => {}
         }
+        // Otherwise an edit of the file and a reload would succeed, and change nothing.
+        if RELOADABLE.contains(&name)
+            && !seen.contains_key(name)
+            && settings.is_given(name)
+            && settings.value(name) != Some(&value)
+        {
+            let message = format!(
+                "{} has no effect, because {} overrides it: remove one of them",
+                settings.place(name),
+                place.show(name)
+            );
+            settings.warnings.push(Warning::new(message));
+        }
         seen.insert(name, (value.clone(), place.clone()));
         target.put(settings, &spelling, value, place);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Action, load_with};
+
+    #[test]
+    fn a_flag_that_overrides_a_reloadable_key_is_reported() {
+        for (flag, is_reported) in [
+            ("--quota-backend-bytes=8000000", true),
+            ("--quota-backend-bytes=9000000", false),
+            ("--max-txn-ops=9", false),
+            ("--name=other", false),
+        ] {
+            let args = ["--config=rusd.toml", flag].map(Into::into).into_iter();
+            let file = "[member]\nname = \"m1\"\nquota-backend-bytes = 9000000\n";
+            let loaded = load_with(args, std::iter::empty(), &|_| Ok(file.to_owned()));
+            let Ok(Action::Serve(_, warnings)) = loaded else {
+                panic!("{flag}: {loaded:?}");
+            };
+            let found = warnings
+                .iter()
+                .any(|it| it.message.contains("overrides it"));
+            assert_eq!(found, is_reported, "{flag}: {warnings:?}");
+        }
+    }
 }

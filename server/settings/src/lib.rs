@@ -104,7 +104,7 @@ pub fn load(
 }
 
 /// Reads the configuration of this process once more.
-pub fn load_again() -> Result<Config, ConfigError> {
+pub fn load_again() -> Result<(Config, Vec<Warning>), ConfigError> {
     // A pipe is empty the second time, which would pass for the wish to have every default.
     let read = |path: &Path| match path.metadata()?.is_file() {
         true => read_file(path),
@@ -112,7 +112,7 @@ pub fn load_again() -> Result<Config, ConfigError> {
     };
     let args = rusd_command_line::original().iter().skip(1).cloned();
     match load_with(args, process_env(), &read)? {
-        Action::Serve(config, _) => Ok(*config),
+        Action::Serve(config, warnings) => Ok((*config, warnings)),
         _ => Err(ConfigError::Rule("this process is no server".to_owned())),
     }
 }
