@@ -29,7 +29,7 @@ type slip struct {
 var slips = []slip{
 	{"A restore fails, and the member starts", "It serves, empty.", "It refuses to start.", (*slipping).startAfterAFailedRestore},
 	{"A watch resumes after a restore", "It misses changes silently.", "It fails as compacted.", (*slipping).resumeAfterARestore},
-	{"`--force-new-cluster` stays in the unit", "A restart evicts the other members.", "The flag acts once.", (*slipping).leaveTheForceFlag},
+	{"`--force-new-cluster` stays in the unit", "A restart evicts the other members.", "Restarts ignore the flag.", (*slipping).leaveTheForceFlag},
 	{"A watcher's permission is revoked", "It still gets new values.", "Its watch ends.", (*slipping).revokeAWatcher},
 	{"A web page of another site puts a key", "The key is written.", "The put is refused.", (*slipping).putFromAWebPage},
 }
