@@ -74,6 +74,8 @@ func TestALimitOfAUserAtAnAddressSparesTheOtherClients(t *testing.T) {
 	g.exhausted(noisy(), "at address 127.0.0.2:")
 	h.Check(t, sibling())
 	g.exhausted(noisy(), `for user "app":`)
+	// Only a client without such a limit gets the suggestion, which would replace it.
+	asRoot(0, "limit delete"+pair)
 	asRoot(0, "clients close --for-address=127.0.0.2", "limit set"+pair+" ")
 }
 
