@@ -50,7 +50,7 @@ test("a full database is the verdict for every user, until its remedy is followe
     for (const user of ["app", "root"]) {
       await signIn(page, user);
       await see(page.locator(".headline"), "The cluster refuses writes");
-      await see(page.locator(".verdict"), /Delete keys, compact.*--quota-backend-bytes.*etcdctl alarm disarm/);
+      await see(page.locator(".verdict"), /Delete keys(,| and) compact.*--quota-backend-bytes.*etcdctl alarm disarm/);
       await see(row(page, "solo"), "NOSPACE");
       assert.doesNotMatch(await page.locator(".headline").innerText(), /healthy/);
       if (user === "app") await click(page, "Sign out");
