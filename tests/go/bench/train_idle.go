@@ -20,6 +20,8 @@ func traceIdle(args []string) error {
 	fs := flag.NewFlagSet("trace-idle", flag.ExitOnError)
 	duration := fs.Duration("duration", 15*time.Second, "for which the members idle")
 	fs.Parse(args)
+	// Callgrind slows a start about fiftyfold, and a timeout would fail the build at its very end.
+	harness.StartTimeout = 10 * time.Minute
 	dir := scratch(scratch("").TempDir())
 	defer os.RemoveAll(string(dir))
 	if err := disableGetAuxv(); err != nil {

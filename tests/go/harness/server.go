@@ -27,7 +27,7 @@ import (
 )
 
 // StartTimeout bounds how long a server may take until it serves.
-const StartTimeout = 90 * time.Second
+var StartTimeout = 90 * time.Second
 
 // Options say how to start a server.
 type Options struct {
